@@ -33,6 +33,7 @@ ADDITIONS = frozenset(
         "NodeDescription.is_tunnel_slow",
         "Ownership.is_fenced",
         "Service.hostnames",
+        "ServiceSpecVersion.is_cleared",
         "StackVariables.accepted",
         "Unreachable",
         "VolumeBinding.hostnames",

@@ -104,10 +104,36 @@ def judge_replica(service: Service, tasks: Sequence[Task], now: float) -> Replic
     health = ReplicaHealth(newest, crashes, count)
     if not health.is_running:
         return health
-    monitor_seconds = (service.spec.update or UpdateConfig()).monitor_ns / NANOSECONDS
-    seconds, began = max(monitor_seconds, _measure_recovery(health)), newest.status.running_at
+    seconds = max(_get_monitor_seconds(service), _measure_recovery(health))
+    began = newest.status.running_at
     is_proven = now - began > seconds or is_future(began, now)
     return health._replace(failures=0, is_proven=True) if is_proven else health
+
+
+def has_ended_early(service: Service, task: Task, monitor_seconds: float) -> bool:
+    """Tell whether a task has ended by itself before it had run for the monitoring time."""
+    is_restarted = service.spec.task.restart.condition is RestartCondition.ANY
+    is_done = task.status.state is TaskState.COMPLETE and not is_restarted
+    return is_ended_by_itself(task) and not is_done and _measure_life(task) <= monitor_seconds
+
+
+def has_never_worked(view: View, service: Service) -> bool:
+    """Tell whether all tasks of a service's version have ended early, or none of them listens."""
+    replicas = judge_replicas(view, service, service.updated_at).values()
+    if running := [row.newest for row in replicas if row.is_running]:
+        return all(task.status.closed_ports for task in running)
+    counts = (row.newest.attempts for row in replicas if row.newest.attempts)
+    crashes = [task for row in replicas for task in row.crashes]
+    return (
+        bool(crashes)
+        and all(row.newest.status.state is not TaskState.COMPLETE for row in replicas)
+        and all(attempts.restarts == attempts.failures for attempts in counts)
+        and all(has_ended_early(service, task, _get_monitor_seconds(service)) for task in crashes)
+    )
+
+
+def _get_monitor_seconds(service: Service) -> float:
+    return (service.spec.update or UpdateConfig()).monitor_ns / NANOSECONDS
 
 
 def _measure_recovery(health: ReplicaHealth) -> float:

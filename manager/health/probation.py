@@ -25,7 +25,7 @@ from proto.objects import (
     spec_version_id,
     with_contents,
 )
-from proto.routing.outcomes import FAILURES_MIN, Outcomes
+from proto.routing.outcomes import FAILURES_MIN, Outcome, Outcomes
 from proto.services.choices import MAX_ERROR_RISE
 from proto.states import TaskState
 
@@ -46,11 +46,10 @@ class Fault(NamedTuple):
 
 
 class Moment(NamedTuple):
-    """The leader's two clocks, and from when on it has led, in seconds since the epoch."""
+    """The leader's two clocks."""
 
     wall: float
     monotonic: float
-    leading_since: float
 
 
 def find_creation(view: View, service: Service) -> float:
@@ -92,15 +91,12 @@ def _judge_requests(
     now: Moment,
 ) -> Fault | None:
     outcome = outcomes.read(service.id, find_rollout(service), now.monotonic)
-    # An earlier leader may have seen an answer, and so may this one before a change of labels.
     status = service.update_status
-    is_counted = find_creation(view, service) >= now.leading_since and (
-        service.previous_spec is None if status is None else not status.state.is_active
-    )
-    if not (outcome.failed and is_counted) or MAX_ERROR_RISE.of(service.spec.labels) >= 1:
+    is_rolling_out = status is not None and status.state.is_active
+    if not outcome.failed or is_rolling_out or not is_untried(view, service):
         return None
     if (
-        outcome.failing_predecessor == service.previous_spec_version > 0
+        clears(service, outcome)
         or not all(_is_heard(view, row.newest) for row in replicas)
         or _has_other_cause(view, service, now.wall - _WARM_UP_SECONDS)
     ):
@@ -112,6 +108,48 @@ def _judge_requests(
     if outcome.failed < FAILURES_MIN or outcome.failing_seconds < silence + _MARGIN_SECONDS:
         return None
     return Fault(UpdateCause.REQUESTS_FAILED, describe_unanswered(outcome.failed))
+
+
+def is_untried(view: View, service: Service) -> bool:
+    """Tell whether failed requests would count against a service's version, by what is stored."""
+    row = view.spec_versions.get(spec_version_id(service.id, service.spec_version))
+    # Without an update, a later version has only changed labels or the like.
+    is_new = service.update_status is not None or service.previous_spec is None
+    is_judged = MAX_ERROR_RISE.of(service.spec.labels) < 1
+    return is_new and is_judged and row is not None and not row.is_cleared
+
+
+def clears(service: Service, outcome: Outcome) -> bool:
+    """Tell whether requests show that a version's failed ones cannot end its probation."""
+    return outcome.has_answered or outcome.failing_predecessor == service.previous_spec_version > 0
+
+
+def lacks_dependency(view: View, service: Service, moment: float) -> bool:
+    """Tell whether a declared dependency or a database of its stack was down at or after a moment.
+
+    This excuses failures during a rollout. Other services do not, or one that always crashes would
+    let every broken version of its stack through.
+    """
+    declared = list_dependencies(view, service)
+    since = max(moment - _WARM_UP_SECONDS, find_creation(view, service))
+    for other in _list_needed(view, service):
+        states = {task.status.state for task in view.tasks.find("service_id", other.id)}
+        is_needed = other.spec.task.container.keeps_writes or (states and other.id in declared)
+        is_run = is_job(other.spec.mode) or other.is_one_off
+        is_done = is_run or (TaskState.COMPLETE in states and is_meant_to_end(other))
+        if is_needed and not is_done and not _is_up(view, other, since):
+            return True
+    return False
+
+
+def _is_up(view: View, service: Service, since: float) -> bool:
+    return any(
+        is_wanted(task)
+        and task.status.state is TaskState.RUNNING
+        and task.status.running_at <= since
+        and _is_heard(view, task)
+        for task in view.tasks.find("service_id", service.id)
+    )
 
 
 def describe_unanswered(failed: int) -> str:
@@ -142,11 +180,9 @@ def _has_other_cause(view: View, service: Service, since: float) -> bool:
         is_unused = not (tasks or has_data) and other.updated_at < created_at
         if is_done or is_unused:
             continue
-        running = (t for t in tasks if is_wanted(t) and t.status.state is TaskState.RUNNING)
-        up = [task for task in running if _is_heard(view, task)]
         # A database that was restarted may have been restored.
         is_earlier = has_data and other.spec_version < service.spec_version
-        if not any(t.status.running_at <= (created_at if is_earlier else since) for t in up):
+        if not _is_up(view, other, created_at if is_earlier else since):
             return True
     return False
 

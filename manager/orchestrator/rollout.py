@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from msgspec.structs import replace
+
 from manager.orchestrator.draft import Draft
 from manager.store.services.overlap import starts_first
 from proto.objects import NANOSECONDS, Service, Task, UpdateConfig
@@ -65,7 +67,17 @@ def is_first_batch_observed(service: Service) -> bool:
     status = service.update_status
     is_first_batch = status is not None and status.is_first_batch
     is_stoppable = config_of(service).failure_action != "continue"
-    return is_first_batch and is_stoppable and has_canary(service.spec.labels)
+    is_observed = is_first_batch and is_stoppable and has_canary(service.spec.labels)
+    return is_observed and not _is_restart(service)
+
+
+def _is_restart(service: Service) -> bool:
+    """Tell whether an update only replaces the tasks of the version that has served."""
+    previous, task = service.previous_spec, service.spec.task
+    if previous is None or previous.task.force_update == task.force_update:
+        return False
+    restarted = replace(previous, task=replace(previous.task, force_update=task.force_update))
+    return restarted == service.spec and service.served_version == service.previous_spec_version
 
 
 def present_step(service: Service) -> UpdateStep | None:

@@ -567,7 +567,8 @@ class ServiceSpecVersion(Stored, frozen=True):
     """One version of a service's spec, which tasks refer to, and to which users can go back.
 
     `id` is `<service id>.<spec version>`. A version `is_derived` if it differs from the one before
-    in nothing that a rollback brings back, such as the contents of secrets.
+    in nothing that a rollback brings back, such as the contents of secrets. It `is_cleared` once
+    failed requests cannot end its probation: it has answered one, or its predecessor failed too.
     """
 
     id: str
@@ -578,6 +579,7 @@ class ServiceSpecVersion(Stored, frozen=True):
     spec_version: int = 0
     spec: ServiceSpec = ServiceSpec()
     is_derived: bool = False
+    is_cleared: bool = False
 
 
 class TaskStatus(Stored, frozen=True):

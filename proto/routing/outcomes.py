@@ -8,7 +8,7 @@ is never stored, and times are monotonic.
 
 from __future__ import annotations
 
-from collections import deque
+from collections import Counter, deque
 from functools import reduce
 from math import inf
 from typing import NamedTuple
@@ -27,6 +27,10 @@ FAILURES_MIN = 3
 """Fewer failed requests say nothing about a version."""
 WAITING_SECONDS = 3.0
 """Proxies report waiting requests every second."""
+VISITORS_MAX = 64
+"""A visitor is a hash of a client's address, from 1 to this. Two that collide count as one."""
+ANYBODY = 0
+"""The visitor of a plain read of a route's front page, which cannot be a bad request."""
 _KEPT_SECONDS = 3600.0
 """How long a record outlasts its last request."""
 
@@ -36,12 +40,14 @@ class Counts(NamedTuple):
 
     Attributes:
         is_avoided: whether a proxy has taken the task's share away, since it hangs.
+        visitors: whose requests have failed, and how many, as far as that is known.
     """
 
     answered: int = 0
     failed: int = 0
     waiting: int = 0
     is_avoided: bool = False
+    visitors: tuple[tuple[int, int], ...] = ()
 
     def plus(self, other: Counts) -> Counts:
         """Return the sum of both."""
@@ -50,6 +56,7 @@ class Counts(NamedTuple):
             self.failed + other.failed,
             self.waiting + other.waiting,
             self.is_avoided or other.is_avoided,
+            self.visitors + other.visitors,
         )
 
 
@@ -60,7 +67,6 @@ class Record(msgspec.Struct):
     failed: int = 0
     answered_at: float = -inf
     failed_at: float = -inf
-    failing_since: float = -inf
     waiting_since: float = -inf
     waiting_at: float = -inf
 
@@ -71,7 +77,6 @@ class Record(msgspec.Struct):
 
     def add(self, counts: Counts, now: float) -> None:
         """Take a report. A task that is avoided would still keep its clients waiting."""
-        self.failing_since = self.failing_since if self.failed >= FAILURES_MIN else now
         self.answered += counts.answered
         self.failed += counts.failed
         self.answered_at = now if counts.answered else self.answered_at
@@ -96,7 +101,7 @@ class _TaskRecord(Record):
         if self.seconds and self.seconds[-1][0] == int(now):
             ended = ended.plus(self.seconds.pop()[1])
         self.seconds.append((int(now), ended))
-        self.by_node[node_id] = (now, counts._replace(answered=0, failed=0))
+        self.by_node[node_id] = (now, Counts(0, 0, counts.waiting, counts.is_avoided))
 
     def sum_recent(self, now: float) -> Counts:
         ended = (counts for second, counts in self.seconds if second >= now - RATE_SECONDS)
@@ -105,7 +110,30 @@ class _TaskRecord(Record):
 
 
 class _RolloutRecord(Record):
+    """It also has the failures that count against the version, since the last excuse."""
+
     failing_predecessor: int = 0
+    first_failed_at: float = inf
+    suspect: int = 0
+    visitors: Counter[int] = msgspec.field(default_factory=Counter)
+    blamed_at: float = -inf
+    failing_since: float = -inf
+
+    @property
+    def blamed(self) -> int:
+        """The failures of the visitor with the most are one, since its requests may be bad."""
+        most = max((count for key, count in self.visitors.items() if key != ANYBODY), default=0)
+        return min(self.suspect, self.visitors.total() - most + 1) if most else self.suspect
+
+    def count(self, counts: Counts, now: float) -> None:
+        before = self.blamed
+        self.add(counts, now)
+        self.suspect += counts.failed
+        for visitor, count in counts.visitors:
+            self.visitors[visitor] += count
+        self.first_failed_at = min(self.first_failed_at, now if counts.failed else inf)
+        self.blamed_at = now if self.blamed > before else self.blamed_at
+        self.failing_since = self.failing_since if before >= FAILURES_MIN else now
 
 
 class RouteTask(NamedTuple):
@@ -128,11 +156,13 @@ class Outcome(NamedTuple):
     Attributes:
         answering: the tasks that have lately answered requests, and failed none.
         is_unanswered: whether the present version has lately had requests, and never answered one.
-        failed: how many it has failed, if it never answered one.
+        failed: how many failures count against it, if it never answered one.
         waited_seconds: for how long requests have been waiting at it, if it never answered one.
         failing_seconds: how long ago `failed` reached `FAILURES_MIN`.
         has_answered: whether it has answered a request.
         failing_predecessor: the version before it, if that has failed its last requests; else 0.
+        excused: how many of its failures do not count against it.
+        first_failed_at: when it first failed a request, if it never answered one.
     """
 
     answering: frozenset[TaskID] = frozenset()
@@ -142,6 +172,8 @@ class Outcome(NamedTuple):
     failing_seconds: float = 0.0
     has_answered: bool = False
     failing_predecessor: int = 0
+    excused: int = 0
+    first_failed_at: float = inf
 
 
 class Outcomes:
@@ -173,14 +205,14 @@ class Outcomes:
                 if known and known[1].failed_at > known[1].answered_at:
                     record.failing_predecessor = known[0].spec_version
                 known = self._rollouts[service_id] = (rollout, record)
-            known[1].add(counts, now)
+            known[1].count(counts, now)
         if now - self._swept_at > RECENT_SECONDS:
             self._sweep(now)
 
     def excuse(self, service_id: ServiceID) -> None:
-        """Forget how many requests the present version of a service has failed."""
+        """Do not count the requests that the present version of a service has failed so far."""
         if (known := self._rollouts.get(service_id)) is not None:
-            known[1].failed = 0
+            known[1].suspect, known[1].visitors = 0, Counter()
 
     def _sweep(self, now: float) -> None:
         self._swept_at = now
@@ -210,14 +242,17 @@ class Outcomes:
         known, record = self._rollouts.get(service_id, (None, None))
         if record is None or known != rollout:
             return Outcome(answering)
+        blamed = record.blamed
         if record.answered:
-            return Outcome(answering, has_answered=True)
+            return Outcome(answering, has_answered=True, excused=record.failed - blamed)
         is_waiting = now - record.waiting_at <= WAITING_SECONDS
         return Outcome(
             answering,
-            is_unanswered=is_waiting or now - record.failed_at <= RECENT_SECONDS,
-            failed=record.failed,
+            is_unanswered=is_waiting or now - record.blamed_at <= RECENT_SECONDS,
+            failed=blamed,
             waited_seconds=now - record.waiting_since if is_waiting else 0.0,
-            failing_seconds=now - record.failing_since if record.failed >= FAILURES_MIN else 0.0,
+            failing_seconds=now - record.failing_since if blamed >= FAILURES_MIN else 0.0,
             failing_predecessor=record.failing_predecessor,
+            excused=record.failed - blamed,
+            first_failed_at=record.first_failed_at,
         )

@@ -8,7 +8,7 @@ from typing import override
 import msgspec
 
 from proto.ids import ContainerID, ServiceID, TaskID
-from proto.routing.outcomes import Counts
+from proto.routing.outcomes import VISITORS_MAX, Counts
 from proto.routing.routes import RouteOptions
 
 PROXY_UID = 64_880
@@ -238,6 +238,7 @@ class RouteCounters(msgspec.Struct, frozen=True, array_like=True):
         abandoned: the requests whose clients gave up before a task answered; not among `errors`.
         waiting: the requests in flight since whose arrival the task has answered none.
         is_avoided: whether this proxy has taken the task's share away, since it hangs.
+        visitors: how many failed requests each visitor has had; see `outcomes.ANYBODY`.
     """
 
     route: str
@@ -248,8 +249,10 @@ class RouteCounters(msgspec.Struct, frozen=True, array_like=True):
     abandoned: int = 0
     waiting: int = 0
     is_avoided: bool = False
+    visitors: tuple[tuple[int, int], ...] = ()
 
     def to_counts(self) -> Counts:
         """Return what the clients have got."""
         answered = max(self.requests - self.errors - max(self.abandoned, 0), 0)
-        return Counts(answered, self.errors, max(self.waiting, 0), self.is_avoided)
+        visitors = tuple(row for row in self.visitors if 0 <= row[0] <= VISITORS_MAX and row[1] > 0)
+        return Counts(answered, self.errors, max(self.waiting, 0), self.is_avoided, visitors)

@@ -54,7 +54,8 @@ _SCHEMES = ("http", "https")
 _REPEAT_ONCE = ["retries 1", "retry-on conn-failure empty-response 502"]
 # Only the proxy's own 502 is a reason to repeat a request, and `retry-on` sees only the status. The
 # edge repeats after a 502, so a task's reaches it as 599. A pool also gets 502 straight from tasks,
-# so its fallback's own reaches it as 501.
+# so its fallback's own reaches it as 425, which a task sends only for TLS early data. The proxy
+# accepts none. Source: RFC 8470, section 5.2.
 _IS_TASKS_502 = "{ var(txn.is_bad_gateway) -m bool }"
 _NOTE_502 = "http-response set-var(txn.is_bad_gateway) bool(1) if { status 502 }"
 _HIDE_TASKS_502 = [
@@ -66,7 +67,7 @@ _HIDE_TASKS_502 = [
 _HIDE_OWN_502 = [
     _NOTE_502,
     f"http-after-response set-header swarm-status 502 if {{ status 502 }} !{_IS_TASKS_502}",
-    f"http-after-response set-status 501 if {{ status 502 }} !{_IS_TASKS_502}",
+    f"http-after-response set-status 425 if {{ status 502 }} !{_IS_TASKS_502}",
 ]
 _SHOW_502 = [
     "http-response set-status 502 if { res.fhdr(swarm-status) -m found }",
@@ -77,8 +78,7 @@ _POOL_SETTINGS = [
     "http-reuse always",
     "no option http-server-close",
     "retries 1",
-    # Some servers send 408 as they close an idle connection (RFC 9110, section 15.5.9).
-    "retry-on conn-failure empty-response junk-response 408 501",
+    "retry-on conn-failure empty-response junk-response 425",
     *_SHOW_502,
 ]
 # HAProxy 2.6 returns no HTTP/2 credit for the data of a stream that it has reset. It enlarges a

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator, Sequence
 
 import msgspec
@@ -14,6 +15,7 @@ from worker.proxy.plan import Layout, ServerName, route_name
 _BACKEND = "BACKEND"
 _RESPONSES = ("hrsp_2xx", "hrsp_3xx", "hrsp_4xx", "hrsp_5xx")
 _FAILURES = ("econ", "eresp")
+_FAILURE_ENTRY = re.compile(r"(?m)^\S+ ((\S+)/(\S+)/(\d+)) (\d+)$")
 
 
 class Row(msgspec.Struct, frozen=True):
@@ -143,6 +145,22 @@ class Tally:
         self._aborts: dict[ServerName, int] = {}
         self._refusals: dict[ServerName, _Refusals] = {}
         self._retries: dict[ServerName, tuple[int, int, int]] = {}
+        self._errors = 0
+        self._failures: dict[str, int] = {}
+        self._visitors: dict[ServerName, list[tuple[int, int]]] = {}
+
+    def has_new_errors(self, rows: Sequence[Row]) -> bool:
+        """Tell whether a task has failed a request since the previous call."""
+        before, self._errors = self._errors, sum(r.errors for r in rows if r.server != _BACKEND)
+        return self._errors != before
+
+    def note_visitors(self, text: str) -> None:
+        """Take what `show map` says of `maps.FAILURES`, for the next counts of its servers."""
+        for key, backend, server, visitor, total in _FAILURE_ENTRY.findall(text):
+            if (count := int(total) - self._failures.get(key, 0)) > 0:
+                self._failures[key] = int(total)
+                if server not in pools.FALLBACK_SERVERS:
+                    self._visitors.setdefault((backend, server), []).append((int(visitor), count))
 
     def advance(self, rows: Sequence[Row], layout: Layout) -> list[RouteCounters]:
         """Return what is new in the rows, in which servers precede their backend."""
@@ -178,7 +196,12 @@ class Tally:
                 seconds = 0.0 if server is None else requests * row.seconds
                 # HAProxy counts an abandoned request as a 4xx of its own, like one that it denies.
                 abandoned = 0 if server else min(requests - errors, aborts[row.backend])
-                counted.append(RouteCounters(route, task_id, requests, errors, seconds, abandoned))
+                visitors = tuple(self._visitors.pop((row.backend, row.server), ()))
+                counted.append(
+                    RouteCounters(
+                        route, task_id, requests, errors, seconds, abandoned, visitors=visitors
+                    )
+                )
         return counted
 
     def _excuse_refusals(self, rows: Sequence[Row]) -> Iterator[Row]:

@@ -27,7 +27,7 @@ from cryptography.hazmat.primitives.asymmetric import ec
 
 from proto.errors import RuntimeFailedError, reason_of
 from proto.system import linux
-from worker.proxy import accesslog, config, scripts
+from worker.proxy import accesslog, config, maps, scripts
 from worker.proxy.plan import Layout, fresh_layout
 from worker.proxy.target import Target, needs_login
 from worker.runtime.linux import spawn
@@ -182,6 +182,8 @@ def create_chroot(directory: Path) -> Path:
 
 def _write_maps(directory: Path, layout: Layout) -> None:
     create_chroot(directory)
+    (directory / maps.FAILURES).write_text("")
+    (directory / maps.DAEMON).write_text(f"{maps.SEEN} 1\n")
     for name, entries in layout.maps.items():
         (directory / name).write_text("".join(f"{k} {v}\n" for k, v in entries.items()))
 

@@ -30,6 +30,10 @@ HOSTS, PATHS, GUARDS, ALLOWED = "hosts.map", "paths.map", "guards.map", "allowed
 TURNS = "turns.map"
 NAMES = (TURNS, ALLOWED, GUARDS, PATHS, HOSTS)
 """An entry only depends on maps before its own, so entries are added in this order."""
+FAILURES = "failures.map"
+"""HAProxy itself writes this one: BACKEND/SERVER/VISITOR, and the number of failed requests."""
+DAEMON, SEEN = "daemon.map", "seen"
+"""The daemon keeps setting this entry to 1, and HAProxy resets it."""
 
 BACKEND, TIMEOUT, PATH, LIST, RATE, PERIOD, FLAGS = range(1, 8)
 """The positions of an entry's fields."""

@@ -19,7 +19,7 @@ import structlog
 from proto.errors import RuntimeFailedError, reason_of
 from proto.ids import TaskID
 from proto.routing.proxy import REQUEST_SECONDS, RouteCounters
-from worker.proxy import plan
+from worker.proxy import maps, plan
 from worker.proxy.control import REPLY_SECONDS_MAX, Control, is_error
 from worker.proxy.counters import Tally, parse_stat
 from worker.proxy.launch import PROGRAM
@@ -223,7 +223,18 @@ class Process:
             return []
         (reply,) = await self._send(["show stat -1 6 -1"])
         self._settled_requests = requests
-        return self._tally.advance(list(parse_stat(reply)), self.layout)
+        rows = list(parse_stat(reply))
+        if self._tally.has_new_errors(rows):
+            (failures,) = await self._send([f"show map {maps.FAILURES}"])
+            self._tally.note_visitors(failures)
+        return self._tally.advance(rows, self.layout)
+
+    async def keep_alive(self) -> None:
+        """Show the process that it has a daemon; without one it may exit."""
+        try:
+            await self._send([f"set map {maps.DAEMON} {maps.SEEN} 1"])
+        except RuntimeFailedError as error:
+            log.warning("proxy_not_changed", pid=self.pid, error=error.message)
 
     async def has_clients(self) -> bool:
         """Tell whether a client is still connected."""

@@ -9,6 +9,7 @@ from __future__ import annotations
 import re
 
 from proto.deployments.gitwire import WEBHOOK_PATTERN
+from proto.routing.outcomes import ANYBODY, VISITORS_MAX
 from proto.routing.proxy import ProxyConfig
 from proto.routing.routes import RATE_PERIODS, RouteOptions, parse_header, parse_network
 from worker.proxy import maps, pools
@@ -305,8 +306,14 @@ def backend_rules() -> list[str]:
     first_cookie = _regsub(f"^(?:.*?; *)??{STICKY_COOKIE}=([0-9a-f]+).*$", r"\1")
     stripped = "var(req.prefix),concat(:,req.path)," + _regsub(r"^([^:]*):\1/?", "/")
     removes_identity = _has_flag(maps.REMOVES_IDENTITY)
+    is_plain = "METH_GET !{ req.fhdr(cookie) -m found } !{ req.fhdr(authorization) -m found }"
+    note_front = f"set-var(txn.visitor) int({ANYBODY}) if"
     rules = [
+        f"{note_front} {{ pathq -m str / }} {is_plain}",
         f"allow unless {_HAS_FIELDS}",
+        f"set-var(req.front) {_field(maps.PATH)} if {_has(maps.PATH)}",
+        f"{note_front} {{ var(req.front) -m found }} {{ pathq,rtrim(/),strcmp(req.front) eq 0 }} "
+        + is_plain,
         f"set-var(req.address) {address} if {_has(maps.LIST)} || {_has(maps.RATE)}",
         "set-var(req.digits) var(req.address),length",
         f"deny deny_status 403 if {_has(maps.LIST)} !{is_allowed}",
@@ -335,7 +342,19 @@ def backend_rules() -> list[str]:
         f"http-response add-header Set-Cookie {cookie}{secure} if {has_moved}",
         # gRPC's "trailers-only" response must not gain an empty body on its way to the edge.
         "http-response set-header Content-Length 0 if { res.hdr(grpc-status) -m found }",
+        *_failure_rules(),
     ]
+
+
+def _failure_rules() -> list[str]:
+    """Count the failed requests of each task by their visitors. An IPv6 client has a whole /64."""
+    rules = [
+        f"set-var(txn.visitor,ifnotset) src,ipmask(32,64),crc32(1),mod({VISITORS_MAX}),add(1)",
+        "set-var-fmt(txn.failure) %[be_name]/%[srv_name]/%[var(txn.visitor)]",
+        f"set-var(txn.failures) var(txn.failure),map_str({maps.FAILURES},0)",
+        "set-var(txn.is_counted) lua.count_failure",
+    ]
+    return [f"http-after-response {rule} if {{ status ge 500 }}" for rule in rules]
 
 
 def _rate_rules() -> list[str]:

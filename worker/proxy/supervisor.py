@@ -320,6 +320,8 @@ class Proxy:
         self._ticks += 1
         await self._collect_retired()
         process, target = self._current, self._target
+        if process is not None and process.is_connected:
+            await process.keep_alive()
         is_lost = process is not None and not (process.is_alive and process.is_connected)
         if target is None:
             if process is None or is_lost:

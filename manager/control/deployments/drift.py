@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 from msgspec.structs import replace
 
-from manager.health.judge import is_paused_by_failure
+from manager.health.judge import has_never_worked, is_paused_by_failure
 from manager.store import View
 from manager.store.git_sources import list_all_deployments
 from manager.store.stacks.revisions import revisions_of
@@ -21,7 +21,6 @@ from manager.store.tasks.completion import (
     is_global_run_due,
     is_server,
 )
-from manager.store.tasks.spec_versions import has_served
 from proto.deployments.outcomes import DeploymentOutcome
 from proto.objects import (
     Service,
@@ -30,7 +29,6 @@ from proto.objects import (
     is_job,
     spec_version_id,
 )
-from proto.states import TaskState
 from proto.volumes.anonymous import has_named_volumes
 from proto.volumes.hostpaths import unpin
 
@@ -101,30 +99,15 @@ def has_failed(view: View, revision: StackRevision, *, is_replaced: bool = False
         is_later = version.created_at > revision.created_at
         is_amended = is_later and has_named_volumes(service.spec.task.container)
         is_new = is_amended or version.created_at == revision.created_at
+        is_unwatched = service.update_status is None and not is_job(service.spec.mode)
         if service.is_one_off:
             is_due = view.tasks.count("service_id", service.id) or is_global_run_due(view, service)
             is_cut_short = is_replaced and is_due and not has_completed(view, service)
             if (is_cut_short and not is_server(view, service)) or find_final_failure(view, service):
                 return True
-        elif is_new and _has_never_worked(view, service):
+        elif is_new and is_unwatched and has_never_worked(view, service):
             return True
     return False
-
-
-def _has_never_worked(view: View, service: Service) -> bool:
-    """Tell whether a version that no update has judged only fails early, or does not listen."""
-    if service.update_status is not None or is_job(service.spec.mode):
-        return False
-    tasks = list(view.tasks.find("spec_version", spec_version_id(service.id, service.spec_version)))
-    states = {task.status.state for task in tasks}
-    if states == {TaskState.RUNNING}:
-        return all(task.status.closed_ports for task in tasks)
-    return (
-        not states.isdisjoint({TaskState.FAILED, TaskState.REJECTED})
-        and states.isdisjoint({TaskState.RUNNING, TaskState.COMPLETE})
-        and all(t.attempts is None or t.attempts.restarts == t.attempts.failures for t in tasks)
-        and not any(has_served(service, task, task.status.timestamp) for task in tasks)
-    )
 
 
 def history_of(view: View, stack: str) -> list[StackRevision]:

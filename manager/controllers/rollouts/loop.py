@@ -108,7 +108,7 @@ async def _judge(context: Context, row: GitDeployment) -> float:
 def _judge_service(context: Context, view: View, rollout: Rollout, service: Service) -> Verdict:
     """Add to a service's verdict what only this leader knows: its requests, and its own age."""
     manager, clock = context.manager, context.clock
-    now = Moment(clock.wall(), clock.monotonic(), manager.leading_since)
+    now = Moment(clock.wall(), clock.monotonic())
     if rollout.outcome is DeploymentOutcome.SUCCEEDED:
         return judge_probation(view, rollout, service, manager.outcomes, now)
     version = rollout.versions[service.id]
@@ -117,8 +117,8 @@ def _judge_service(context: Context, view: View, rollout: Rollout, service: Serv
         return verdict
     # A task that a new leader finds running may have crashed while its node had nobody to tell.
     seconds = UNHEARD_SECONDS + return_seconds(len(view.nodes))
-    is_inherited = rollout.started_at < now.leading_since
-    if is_inherited and not has_elapsed(now.leading_since, seconds, now.wall):
+    is_inherited = rollout.started_at < manager.leading_since
+    if is_inherited and not has_elapsed(manager.leading_since, seconds, now.wall):
         return Verdict(service, Progress.WORKING)
     if manager.outcomes.read(service.id, find_rollout(service), now.monotonic).has_answered:
         return verdict

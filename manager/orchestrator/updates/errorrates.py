@@ -11,6 +11,7 @@ from collections.abc import Iterable
 
 from manager.health.probation import describe_unanswered
 from manager.orchestrator.rollout import is_judged
+from manager.proxy.reports import read_outcome
 from proto.objects import Service, Task, UpdateState, UpdateStatus
 from proto.routing.outcomes import FAILURES_MIN, Outcome
 from proto.routing.routes import TIMEOUT_SECONDS_DEFAULT, read_routes
@@ -34,6 +35,17 @@ def _judged_status(service: Service) -> UpdateStatus | None:
     return None if config is not None and config.failure_action == "continue" else status
 
 
+def fails_alone(service: Service, traffic: TrafficLog, now: float) -> bool:
+    """Tell whether the new version has answered nothing, while the old one has failed nothing.
+
+    Both get the same kinds of requests, so then no visitor or dependency is to blame.
+    """
+    seconds = now - read_outcome(traffic, service, now).first_failed_at
+    versions = traffic.by_version(service.id, seconds, now).items()
+    old = [sums for key, sums in versions if key not in {0, service.spec_version}]
+    return sum(s.requests for s in old) >= ERRORS_MIN and not any(s.errors for s in old)
+
+
 def error_rise(service: Service, traffic: TrafficLog, *, now: float, wall: float) -> str:
     """Return why the service's update has to fail; "" if it does not.
 
@@ -49,6 +61,9 @@ def error_rise(service: Service, traffic: TrafficLog, *, now: float, wall: float
     # After a resumption only the requests from then on count.
     since_start = traffic.by_version(service.id, wall - (status.started_at or 0.0), now)
     new = since_start.get(service.spec_version, Traffic())
+    if not fails_alone(service, traffic, now):
+        excused = min(read_outcome(traffic, service, now).excused, new.errors)
+        new = Traffic(new.requests - excused, new.errors - excused)
     versions = traffic.by_version(service.id, KEPT_SECONDS, now)
     old = _baseline(
         [sums for key, sums in versions.items() if key not in {0, service.spec_version}]

@@ -1,15 +1,19 @@
 """Decides whether an update has failed, and pauses it or rolls it back. Pure.
 
 A task of the present spec has *failed* if it ends within the update's `monitor` time, before it
-runs, or before its version has answered any of its requests.
+runs, or before its version has answered any of its requests. An update that would be rolled back
+waits instead while a service that it needs is down, and tries again.
 """
 
 from __future__ import annotations
 
 from itertools import chain
+from math import inf
 
 from msgspec.structs import replace
 
+from manager.health.judge import has_ended_early
+from manager.health.probation import PROBATION_SECONDS, lacks_dependency
 from manager.orchestrator.draft import Draft
 from manager.orchestrator.replacing.serving import is_preflight
 from manager.orchestrator.rollout import (
@@ -21,7 +25,7 @@ from manager.orchestrator.rollout import (
 from manager.orchestrator.updates.status import get_status, read_report, set_state
 from manager.store.tasks.slots import slot_of
 from manager.store.tasks.spec_versions import has_served, is_revertible
-from proto.objects import RestartCondition, Task, UpdateCause, UpdateState
+from proto.objects import Service, Task, UpdateCause, UpdateState
 from proto.services.causes import has_failed_to_start
 from proto.services.choices import UPDATE_TIMEOUT
 from proto.states import TaskState
@@ -37,12 +41,8 @@ def is_failure(draft: Draft, task: Task) -> bool:
     assert service is not None
     if not is_of_this_update(draft, task) or not draft.is_present(task):
         return False
-    is_one_off = service.spec.task.restart.condition is not RestartCondition.ANY
-    if is_one_off and task.status.state is TaskState.COMPLETE:
-        return False  # Such as a migration: it is meant to exit with 0.
-    lived = task.status.timestamp - task.status.running_at
-    return (
-        not task.status.running_at or lived <= get_monitor_seconds(service) or is_unanswered(draft)
+    return has_ended_early(
+        service, task, inf if is_unanswered(draft) else get_monitor_seconds(service)
     )
 
 
@@ -50,7 +50,29 @@ def list_failures(draft: Draft) -> list[Task]:
     """Return the failed tasks of this update, oldest first."""
     tasks = chain(draft.tasks(), draft.troubled())
     failed = [task for task in tasks if task.status.state in _FAILURES and is_failure(draft, task)]
+    assert draft.service is not None
+    if failed and (until := find_end_of_excuses(draft.service)) > draft.now:
+        draft.wake(until)
+        failed = [task for task in failed if not _is_excused(draft, task)]
     return sorted(failed, key=lambda task: (task.created_at, task.id))
+
+
+def find_end_of_excuses(service: Service) -> float:
+    """Return until when a dependency that is down excuses failures; 0 if no rollback is near."""
+    status = service.update_status
+    if status is None or status.state is not UpdateState.UPDATING:
+        return 0.0
+    would_return = config_of(service).failure_action == "rollback" or is_revertible(service)
+    seconds = UPDATE_TIMEOUT.of(service.spec.labels) or PROBATION_SECONDS
+    return (status.started_at or 0.0) + seconds if would_return else 0.0
+
+
+def _is_excused(draft: Draft, task: Task) -> bool:
+    view = draft.context.view
+    assert draft.service is not None
+    if view is None or task.status.state is TaskState.REJECTED or has_failed_to_start(task.status):
+        return False
+    return lacks_dependency(view, draft.service, task.status.running_at or task.created_at)
 
 
 def stop_if_failed(draft: Draft, failed: list[Task], stuck: list[Task], slot_count: int) -> bool:
@@ -92,6 +114,9 @@ def _reverts(draft: Draft) -> bool:
     tried = [task.status for task in tasks if task.status.state >= TaskState.STARTING]
     has_run = not (tried and all(map(has_failed_to_start, tried)))
     if not is_revertible(service, has_run=has_run) or not status.is_first_batch:
+        return False
+    view, has_waited = draft.context.view, 0 < find_end_of_excuses(service) <= draft.now
+    if has_waited and view is not None and lacks_dependency(view, service, draft.now):
         return False
     if status.failure or is_unanswered(draft):
         return True  # Its tasks have outlived their monitoring time, which then proves nothing.

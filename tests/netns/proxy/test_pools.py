@@ -8,6 +8,7 @@ import ssl
 import pytest
 from aiohttp import web
 
+from proto.routing.outcomes import ANYBODY
 from proto.routing.proxy import ProxyConfig, Server
 from tests.netns.proxy.harness import Client, Task, get, until
 from tests.support.certificates import issue
@@ -174,27 +175,30 @@ async def test_task_that_closes_idle_connections_fails_no_request(site):
     assert task.requests.count("GET /") > 10
 
 
-class ExpiringTask(Task):
-    """Ends each used connection with status 408, as the next request arrives."""
+class FailingTask(Task):
+    """Answers with an error, or for `/close` not at all."""
+
+    status = 500
 
     async def handle(self, request):
         """The request is recorded all the same."""
-        is_used = request.transport in self.connections
         response = await super().handle(request)
-        if is_used:
-            response.set_status(408)
-            response.force_close()
+        response.set_status(self.status)
+        if request.path == "/close":
+            request.transport.abort()
         return response
 
 
-async def test_status_408_on_an_idle_connection_fails_no_request(site):
-    """The client has not been slow: the status is about the proxy's connection."""
-    task = site.tasks["web.0"] = ExpiringTask("web.0", "127.4.0.1")
+@pytest.mark.parametrize("status", [408, 501, 502])
+async def test_read_that_a_task_has_answered_is_not_sent_again(site, status):
+    """Neither on a new connection, nor on a used one."""
+    task = site.tasks["web.0"] = FailingTask("web.0", "127.4.0.1")
+    task.status = status
     await task.start()
     await site.serve(["web.0"], web=ROUTE)
     with contextlib.closing(Client()) as client:
-        assert [(await client.request("shop.test")).status for _ in range(6)] == [200] * 6
-    assert len(task.requests) > 6
+        assert [(await client.request("shop.test")).status for _ in range(4)] == [status] * 4
+    assert len(task.requests) == 4
 
 
 async def test_failed_read_goes_to_the_next_task_and_counts_for_both(site):
@@ -251,3 +255,26 @@ async def test_redirects_take_no_turn(site, options):
         assert (await get("shop.test", port=80)).status == 308
         reached[(await get("shop.test")).task] += 1
     assert min(reached["web.1"], reached["web.2"]) >= 3
+
+
+async def test_failed_requests_are_counted_by_visitor(site):
+    """A plain read of the front page is nobody's bad request."""
+    task = site.tasks["web.0"] = FailingTask("web.0", "127.4.0.1")
+    await task.start()
+    await site.serve(["web.0"], web=f"{ROUTE} shop.test/api:8000")
+    for path in ("/", "/api", "/api/"):
+        await get("shop.test", path)
+    await get("shop.test", headers=["Cookie: a=b"])
+    await get("shop.test", method="POST")
+    await get("shop.test", "/?q=1")
+    await get("shop.test", "/api/x")
+    await get("shop.test", "/close", method="POST", source="127.0.1.1")
+    visitors = collections.Counter()
+
+    async def has_all():
+        for row in await site.proxy.counters():
+            visitors.update(dict(row.visitors))
+        return visitors.total() >= 8
+
+    await until(has_all)
+    assert (visitors.pop(ANYBODY), sorted(visitors.values())) == (3, [1, 4])

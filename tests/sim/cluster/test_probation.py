@@ -1,6 +1,7 @@
 """Compares exit codes, states and alerts with what containers and visitors have really done."""
 
 import contextlib
+import itertools
 import json
 import random
 import time
@@ -12,6 +13,7 @@ import pytest
 from msgspec.structs import replace
 
 from cli.commands.stacks import wait
+from proto.routing.outcomes import ANYBODY, VISITORS_MAX
 from tests.support.repetitions import choose_seeds
 
 from . import containers
@@ -28,8 +30,9 @@ VERSIONS = {
     "crash-15": {"LIFE": "15"},
     "crash-90": {"LIFE": "90"},
 }
-EVENTS = ("", "leader", "node", "database", "rival", "later-database")
+EVENTS = ("", "leader", "node", "database", "rival", "later-database", "scanner", "early-database")
 
+_OUTAGES = {"database", "early-database"}
 _PLACES = {"leader": ["node.hostname==n3"], "node": ["node.hostname!=n2"]}
 
 
@@ -40,6 +43,7 @@ class Plot(NamedTuple):
         pause: the seconds between two visitors; 0 means that none comes.
         visits_from: when the first one comes.
         is_first: whether there is no old version.
+        is_deep: whether visitors come from many addresses to an inner page.
     """
 
     version: str
@@ -51,6 +55,7 @@ class Plot(NamedTuple):
     replicas: int = 1
     has_data: bool = False
     is_first: bool = False
+    is_deep: bool = False
 
 
 def draw_plot(seed):
@@ -67,6 +72,7 @@ def draw_plot(seed):
         replicas=rng.randint(1, 2),
         has_data=rng.random() < 0.15,
         is_first=rng.random() < 0.2,
+        is_deep=rng.random() < 0.5,
     )
 
 
@@ -81,11 +87,12 @@ class Site(Edge):
     def __init__(self, cluster, plot):
         super().__init__(cluster)
         self.cluster, self.plot, self.lives, self.statuses = cluster, plot, {}, {}
-        self.is_visited = True
+        self.is_visited, self._visitors = True, itertools.cycle(range(2, VISITORS_MAX))
+        self.has_broken_database = False
         self.host = "n2" if plot.event in {"leader", "node"} else "n1"
 
     def _has_database(self):
-        return bool(self.cluster.list_running("shop_db"))
+        return bool(self.cluster.list_running("shop_db")) and not self.has_broken_database
 
     def respond(self, config):
         status = super().respond(config) if self._has_database() else 500
@@ -98,8 +105,10 @@ class Site(Edge):
 
         def script(runtime, config):
             life = _read(config).get("LIFE")
-            if "V" in _read(config) and self.plot.event == "database" and not self._has_database():
-                life = life or 1
+            if "V" in _read(config) and self.plot.event in _OUTAGES and not self._has_database():
+                life = life or (1 if self.plot.at % 1 < 0.5 else None)
+            if "V" not in _read(config) and self.has_broken_database:
+                life = 0.1
             found = usual(runtime, config)
             return replace(found, run_seconds=float(life), exit_code=1) if life else found
 
@@ -142,7 +151,12 @@ class Site(Edge):
     def visit(self):
         """Send a request without waiting for it."""
         if self.is_visited:
-            self.cluster.loop.create_task(self.send_request(SITE, 0.01))
+            visitor = next(self._visitors) if self.plot.is_deep else ANYBODY
+            self.cluster.loop.create_task(self.send_request(SITE, 0.01, visitor))
+
+    def scan(self):
+        """Send a request that no version can answer, always from the same address."""
+        self.cluster.loop.create_task(self.send_request(SITE, 0.01, 1, is_bad=True))
 
     def read_version(self):
         """Return the version that the service is to have."""
@@ -195,6 +209,9 @@ def _begin_event(site):
         for found in cluster.list_running("shop_web") if plot.at % 1 < 0.5 else ():
             runtime = found.host.machine.runtime
             runtime._end(runtime._containers[found.config.id], 1)
+    elif plot.event == "scanner":
+        for tick in range(140):
+            cluster.loop.after(tick / 2, site.scan)
     elif plot.event == "rival":
         site.deploy("rival", client="stack deploy -d")
     elif plot.event == "later-database":
@@ -205,8 +222,14 @@ def _play(site):
     """Deploy the new version, and return the command's outcome with its time; then let all pass."""
     cluster, plot = site.cluster, site.plot
     began, pending = cluster.loop.time(), [plot.event]
-    # While it rolls out, a version that crashes or fails is taken back whatever the cause.
-    is_early = plot.event in {"leader", "node", "rival"}
+    is_early = plot.event in {"leader", "node", "rival", "scanner"}
+    if plot.event == "early-database" and not plot.is_first:
+        (database,) = cluster.list_running("shop_db")
+        site.has_broken_database = True
+        database.host.machine.runtime._end(
+            database.host.machine.runtime._containers[database.config.id], 1
+        )
+        cluster.loop.after(plot.at + 10, setattr, site, "has_broken_database", False)
     if plot.pause:
         cluster.loop.after(plot.visits_from, cluster.repeat, plot.pause, site.visit)
 
@@ -229,7 +252,7 @@ def _play(site):
         cluster.wait(60)
         cluster.require(site.host, "service start -d shop_db")
     is_slow = plot.pause > 100 or plot.version == "crash-90"
-    cluster.wait(460 if is_slow else 130)
+    cluster.wait(460 if is_slow else 200 if plot.event == "early-database" else 130)
     site.is_visited = False
     cluster.wait(20)
     return outcome, ended, had_event
@@ -251,7 +274,7 @@ def _check_exit_code(site, outcome, ended, *, is_disturbed):
     if outcome.code == 0:
         assert any(first <= ended + 0.2 for first, _ in lives), outcome
     if plot.version == "good" and not (is_disturbed and plot.event == "rival"):
-        assert outcome.code == 0 or plot.has_data, outcome
+        assert outcome.code == 0 or plot.has_data, outcome.errors
 
 
 def _check_version(site):
@@ -267,13 +290,19 @@ def _check_version(site):
         assert record == "succeeded"
     elif plot.has_data or plot.is_first:
         assert version == "new", "a version with data is taken back"
-    elif is_bad and not plot.event:
+    elif is_bad and plot.event in {"", "leader"} and not _is_excused(site):
         assert version == "old"
         assert "update-rolled-back" in site.list_alerts()
     elif plot.event == "later-database" and plot.version == "crash-90":
         assert version == "new", "a version is taken back after a change of its database"
     if version == "old" or (is_bad and not plot.event):
         assert record == "failed"
+
+
+def _is_excused(site):
+    """Requests that fail while a node or the leader is lost may be forgotten."""
+    is_seldom = site.plot.version == "broken" and site.plot.pause > 100
+    return is_seldom and site.plot.event == "leader"
 
 
 def _check_reports(site):
@@ -283,7 +312,9 @@ def _check_reports(site):
     state, alerts = site.read_state(), site.list_alerts() - {"update-rolled-back"}
     doctor = site.cluster.run(site.host, "doctor").output
     if version != "new" or plot.version == "good":
-        if statuses[-1:] != [500]:
+        if plot.event == "scanner" and not plot.pause and version == "new":
+            assert (state, alerts) == ("Failing", {"route-errors"})
+        elif statuses[-1:] != [500] and plot.event != "scanner":
             assert state == ("Warning" if site.list_alerts() else "Running")
             assert (alerts, "shop_web" in doctor) == (set(), False)
     elif plot.version.startswith("crash") or statuses[-3:] == [500] * 3:
@@ -294,7 +325,13 @@ def _check_reports(site):
 PLOTS = (
     Plot("good", pause=2, event="database", at=14.2),
     Plot("good", pause=2, event="node", at=14, replicas=2),
+    Plot("good", event="scanner", at=1),
+    Plot("good", pause=2, event="scanner", at=1, replicas=2),
+    Plot("good", event="scanner", at=14),
+    Plot("good", event="early-database", at=14.2),
+    Plot("good", pause=2, visits_from=0, event="early-database", at=14.7),
     Plot("broken", pause=150),
+    Plot("broken", pause=2, visits_from=60, event="leader", at=14, is_deep=True),
     Plot("broken", "stack deploy", pause=2, has_data=True),
     Plot("crash-15", "stack deploy", replicas=2),
     Plot("crash-15", is_first=True),
@@ -313,6 +350,20 @@ def test_plot(plot):
 def test_version_that_gets_its_first_requests_after_the_canary_is_taken_back():
     """Its update is still going then."""
     check_plot(1212, Plot("broken", "stack deploy", pause=2, visits_from=0, replicas=2))
+
+
+def test_next_leader_knows_that_a_version_has_answered():
+    """Something outside the cluster then fails all its requests."""
+    with open_site(1, Plot("good", event="leader")) as site:
+        assert site.deploy("new").code == 0
+        site.visit()
+        site.cluster.wait(5)
+        _begin_event(site)
+        site.cluster.wait(40)
+        with mock.patch.object(Edge, "respond", return_value=500):
+            site.cluster.repeat(2, site.visit)
+            site.cluster.wait(60)
+        assert (site.read_version(), site.list_alerts()) == ("new", {"route-errors"})
 
 
 @pytest.mark.repeated

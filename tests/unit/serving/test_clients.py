@@ -1,12 +1,14 @@
 """A version and a task are judged by what their clients get."""
 
+from math import inf
+
 import pytest
 from msgspec.structs import replace
 
 from manager.control import proxy
 from manager.dispatcher.assignments import changed_assignments, complete_assignments
 from manager.orchestrator.updates.aftermath import mark_failed, may_return
-from manager.orchestrator.updates.errorrates import explain_silence
+from manager.orchestrator.updates.errorrates import error_rise, explain_silence
 from manager.orchestrator.wait_listing import list_waits
 from manager.proxy.reports import note_report, read_outcome
 from manager.store import Updated
@@ -18,7 +20,7 @@ from proto.objects import (
     UpdateState,
     WaitKind,
 )
-from proto.routing.outcomes import Counts, Outcome, Outcomes, Rollout, RouteTask
+from proto.routing.outcomes import ANYBODY, Counts, Outcome, Outcomes, Rollout, RouteTask
 from proto.routing.proxy import RouteCounters
 from proto.routing.proxywire import ProxySpec
 from proto.routing.routes import ROUTE_LABEL
@@ -62,7 +64,7 @@ def test_record_of_a_version(reports, expected):
         outcomes.add("web", RouteTask("a.test", "t"), Rollout(2, 50.0), Counts(*counts), at)
     found = outcomes.read("web", Rollout(2, 50.0), 100)
     assert found.has_answered == any(answered for _, answered, *_ in reports)
-    assert found._replace(has_answered=False, failing_seconds=0.0) == expected
+    assert found._replace(has_answered=False, failing_seconds=0.0, first_failed_at=inf) == expected
     assert outcomes.read("web", Rollout(2, 99.0), 100) == Outcome(expected.answering)
 
 
@@ -79,7 +81,39 @@ async def test_only_requests_to_the_new_version_count_against_it(world):
         RouteCounters("site.test", new.id, 2, 2),
     ]
     note_report(log, world.view, "m1", counters, 1.0)
-    assert read_outcome(log, world.service("web"), 1.0) == Outcome(is_unanswered=True, failed=2)
+    expected = Outcome(is_unanswered=True, failed=2, first_failed_at=1.0)
+    assert read_outcome(log, world.service("web"), 1.0) == expected
+
+
+@pytest.mark.parametrize(
+    ("visitors", "blamed"),
+    [((), 9), (((ANYBODY, 9),), 9), (((5, 9),), 1), (((5, 2),), 1), (((5, 7), (6, 1), (7, 1)), 3)],
+)
+def test_failures_of_the_worst_visitor_count_as_one(visitors, blamed):
+    """HAProxy may count a request twice, and names a visitor only once."""
+    outcomes, rollout = Outcomes(), Rollout(2, 50.0)
+    outcomes.add("web", RouteTask("a.test", "t"), rollout, Counts(0, 9, visitors=visitors), 99)
+    found = outcomes.read("web", rollout, 100)
+    assert (found.failed, found.excused) == (blamed, 9 - blamed)
+
+
+@pytest.mark.parametrize(("old_errors", "fails"), [(0, True), (5, False)])
+async def test_only_client_fails_a_version_if_the_old_one_answers_it(world, old_errors, fails):
+    """An API may have a single client, or a load balancer may hide the addresses."""
+    await world.store.update(lambda tx: proxy.enable(tx, ProxySpec()))
+    await world.deploy(_site("1"))
+    (old,), log = world.list_tasks("web"), TrafficLog()
+    note_report(log, world.view, "m1", [RouteCounters("site.test", old.id, 100)], 1.0)
+    await world.deploy(_site("2"))
+    (new,), service = world.list_tasks("web"), world.service("web")
+    status = replace(service.update_status, state=UpdateState.UPDATING)
+    counters = [
+        RouteCounters("site.test", old.id, 5, old_errors),
+        RouteCounters("site.test", new.id, 5, 5, visitors=((7, 5),)),
+    ]
+    note_report(log, world.view, "m1", counters, 9.0)
+    service = replace(service, update_status=status)
+    assert bool(error_rise(service, log, now=9.0, wall=world.now)) is fails
 
 
 async def test_requests_are_counted_by_route_and_task(world):

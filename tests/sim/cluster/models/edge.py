@@ -15,6 +15,7 @@ from unittest import mock
 
 from proto.networking.networks import proxy_address
 from proto.objects import DATA_PATH_PORT
+from proto.routing.outcomes import ANYBODY
 from proto.routing.routes import TIMEOUT_SECONDS_DEFAULT
 from proto.world import get_world
 
@@ -116,8 +117,11 @@ class Edge:
                 ):
                     yield Reached(host, config, server)
 
-    async def send_request(self, name, seconds):
-        """Request a host name at any proxy; return the container if it ended before its answer."""
+    async def send_request(self, name, seconds, visitor=ANYBODY, *, is_bad=False):
+        """Request a host name at any proxy; return the container if it ended before its answer.
+
+        Every version fails a request that `is_bad`.
+        """
         if not (proxies := list(self.list_proxies().items())):
             return None
         host, proxy = self._rng.choice(proxies)
@@ -132,10 +136,10 @@ class Edge:
                 return None
         (chosen,) = self._rng.choices(reached, [found.server.weight for found in reached])
         if "MUTE=1" in chosen.config.env:
-            with proxy.count_request(answer.backend, chosen.server, 504):
+            with proxy.count_request(answer.backend, chosen.server, 504, visitor):
                 return await asyncio.sleep(TIMEOUT_SECONDS_DEFAULT)
-        status = self.respond(chosen.config)
-        with proxy.count_request(answer.backend, chosen.server, status):
+        status = 500 if is_bad else self.respond(chosen.config)
+        with proxy.count_request(answer.backend, chosen.server, status, visitor):
             await asyncio.sleep(seconds)
         is_answered = (
             proxy.ended.is_set() or chosen.config.id in chosen.host.machine.runtime.running()

@@ -17,6 +17,8 @@ from typing import NamedTuple
 from unittest import mock
 
 from proto.errors import RuntimeFailedError
+from proto.routing.outcomes import ANYBODY
+from worker.proxy.maps import DAEMON
 from worker.proxy.pools import TURN_PARTS
 
 _START_SECONDS, _COMMAND_SECONDS = 0.05, 0.0005
@@ -46,7 +48,8 @@ class Answer(NamedTuple):
 
 
 class _Backend:
-    def __init__(self, text, lists):
+    def __init__(self, name, text, lists):
+        self.name = name
         found = re.findall(r"\n +server (\S+) (\S+) weight (\d+)", text)
         self.servers = {name: Server(to, int(weight), True) for name, to, weight in found}
         login = re.search(r"http_auth\((\w+)\)", text)
@@ -70,7 +73,7 @@ class HAProxy:
     def __init__(self, directory, text):
         lists = dict(re.findall(r"(?m)^userlist (\S+)((?:\n .*)*)", text))
         sections = re.findall(r"(?m)^backend (\S+) from routes((?:\n .*)*)", text)
-        self._backends = {name: _Backend(lines, lists) for name, lines in sections}
+        self._backends = {name: _Backend(name, lines, lists) for name, lines in sections}
         self._maps = {path.name: _read_pairs(path) for path in directory.glob("*.map")}
         self._list_name = re.search(r"crt-list (\S+)", text)[1]
         self._filters = _read_pairs(self._list_name)
@@ -133,7 +136,7 @@ class HAProxy:
         return tuple(replace(s, weight=parts[n]) for n, s in servers if s.is_enabled and parts[n])
 
     @contextlib.contextmanager
-    def count_request(self, backend, server, status):
+    def count_request(self, backend, server, status, visitor=ANYBODY):
         """Keep a request in flight, and count its response."""
         counters = [owner.counts for owner in (backend, server) if owner]
         self._requests, self._clients = self._requests + 1, self._clients + 1
@@ -142,6 +145,10 @@ class HAProxy:
         yield
         for counts in counters:
             counts.update({"scur": -1, f"hrsp_{status // 100}xx": 1})
+        if server and status >= 500:
+            name = next(k for k, s in backend.servers.items() if s.counts is server.counts)
+            key, failures = f"{backend.name}/{name}/{visitor}", self._maps["failures.map"]
+            failures[key] = int(failures.get(key, 0)) + 1
         self._clients -= 1
         self.exit_if_done()
 
@@ -159,6 +166,7 @@ class HAProxy:
     def execute(self, command):
         """Return the reply to a command of the runtime API."""
         line, _, payload = command.partition(" <<\n")
+        reply = ""
         try:
             match line.split():
                 case ["prompt"] | ["set", "severity-output", "number"]:
@@ -166,6 +174,8 @@ class HAProxy:
                 case ["show", "info"]:
                     counts = f"CurrConns: {self._clients}\nCumReq: {self._requests}"
                     return f"Name: HAProxy\n{counts}\nStopping: {self.is_stopping:d}\n"
+                case ["show", "map", name]:
+                    reply = "".join(f"0x1 {k} {v}\n" for k, v in self._maps[name].items())
                 case ["show", "sess"]:
                     pass  # No request lasts long enough to be closed.
                 case ["show", "stat", name, kinds, "-1"]:
@@ -181,7 +191,7 @@ class HAProxy:
                     return "Unknown command\n"
         except KeyError:
             return "[3]: The object is missing, or exists already.\n"
-        return ""
+        return reply
 
     def _show_statistics(self, wanted, *, has_backends):
         rows = [("# pxname", "svname", *_COLUMNS)]
@@ -227,6 +237,10 @@ def _change_entry(entries, verb, key, value):
         del entries[key]
 
 
+def _is_change(command):
+    return not command.startswith(("show", f"set map {DAEMON}"))
+
+
 class _Connection:
     """The daemon's `StreamWriter`. Commands run one by one, so a daemon can die between two."""
 
@@ -245,7 +259,7 @@ class _Connection:
         if not self.is_closing():
             command = self._commands.pop(0)
             self.reader.feed_data(f"{self._process.execute(command)}\n> ".encode())
-            if command.split()[1:2] in (["map"], ["server"]):
+            if command.split()[1:2] in (["map"], ["server"]) and _is_change(command):
                 self._on_change()
 
     def is_closing(self):
