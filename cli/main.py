@@ -30,7 +30,6 @@ if TYPE_CHECKING:
     import cli.commands.clusters.web
     import cli.commands.completion
     import cli.commands.containers.container
-    import cli.commands.containers.copy
     import cli.commands.containers.forward
     import cli.commands.file
     import cli.commands.images.build
@@ -47,6 +46,7 @@ if TYPE_CHECKING:
     import cli.commands.network
     import cli.commands.nodes.node
     import cli.commands.nodes.stats
+    import cli.commands.project.copy
     import cli.commands.project.down
     import cli.commands.project.execute
     import cli.commands.project.lifecycle
@@ -165,7 +165,7 @@ _BASIC_TABLES: dict[str, dict[str, Entry]] = {
         "totp": Entry("", "totp", "Manage the second factor for signing in"),
         "auth-provider": Entry("", "auth-provider", "Manage OIDC and LDAP identity providers"),
         "cp": declare_command(
-            cli.commands.containers.copy.CP, "Copy files between this machine and a running task"
+            cli.commands.project.copy.CP, "Copy files between this machine and a running task"
         ),
         "exec": declare_command(
             cli.commands.project.execute.EXEC, "Execute a command in a running task on any node"

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Callable, Collection, Iterable, Iterator
 from typing import Any, NamedTuple
 
 from cli.errors import CommandError
@@ -13,6 +13,8 @@ from proto.services.dependencies import dependencies_of
 
 IN_USE = "in use"
 SHARED = "it is shared"
+_FOLDER = "it is a folder of the project, which only --reset-folders removes"
+_NAMED = "it is no folder of the project, so only --volumes removes it"
 _EXTERNAL = "it is external"
 _REMOTE = "its data is outside the cluster's disks"
 _FOREIGN = "this stack has not created it"
@@ -129,6 +131,7 @@ class StackVolume(NamedTuple):
         node_id: "" for a replicated volume.
         stack: the stack that has created it.
         is_remote: whether it has a plugin or mount options, so that the trash would not keep it.
+        is_mount: whether those options name a device or a share, whose data a removal leaves.
         state: `IN_USE` if `users` mount it; otherwise they once did.
         kept_because: "" if it is to be removed.
     """
@@ -137,6 +140,7 @@ class StackVolume(NamedTuple):
     node_id: str = ""
     stack: str = ""
     is_remote: bool = False
+    is_mount: bool = False
     state: str = ""
     users: tuple[str, ...] = ()
     kept_because: str = ""
@@ -151,6 +155,7 @@ def convert_volume(volume: Any) -> StackVolume:
         stack=(volume.get("Labels") or {}).get(NAMESPACE_LABEL, ""),
         is_remote=not is_replicated
         and (volume["Driver"] != "local" or bool(volume.get("Options"))),
+        is_mount=volume["Driver"] == "local" and "device" in (volume.get("Options") or ()),
         state=use.get("State", ""),
         users=tuple(use.get("Services") or ()),
     )
@@ -185,7 +190,7 @@ def choose_volumes(
         is_taken = not volume.stack and volume.name in declared and own.intersection(volume.users)
         if volume.stack != stack and not is_taken:
             return _FOREIGN
-        return _REMOTE if volume.is_remote else ""
+        return _REMOTE if volume.is_remote and not volume.is_mount else ""
 
     return [
         volume._replace(kept_because=find_reason(volume))
@@ -193,6 +198,21 @@ def choose_volumes(
         if volume.stack == stack
         or own.intersection(volume.users)
         or (not volume.stack and volume.name.startswith(f"{stack}_"))
+    ]
+
+
+def divide_folders(
+    volumes: Iterable[StackVolume],
+    is_folder: Callable[[str], bool],
+    *,
+    takes_named: bool,
+    takes_folders: bool,
+) -> list[StackVolume]:
+    """Keep the volumes of a project's folders, or the others, unless both were asked for."""
+    reasons = {True: _FOLDER * (not takes_folders), False: _NAMED * (not takes_named)}
+    return [
+        volume._replace(kept_because=volume.kept_because or reasons[is_folder(volume.name)])
+        for volume in volumes
     ]
 
 

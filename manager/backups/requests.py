@@ -34,6 +34,7 @@ from manager.store.volumes.missing import give_up
 from manager.store.volumes.replicated.rows import find_volume, is_up
 from manager.store.volumes.rows import get_volume
 from manager.store.volumes.slots import find_bound_nodes
+from manager.store.volumes.unwritten import find_mounted_copy
 from proto.errors import ConflictError, InvalidError, NotFoundError, PreconditionError
 from proto.ids import NodeID, new_id
 from proto.objects import (
@@ -158,7 +159,7 @@ def request_restore(
 ) -> BackupJob:
     """Queue a restore; `node` is the one that `choice` names, if it is in the cluster."""
     row, entry, node = plan_restore(tx, rights, choice, node)
-    name = choice.to or row.name
+    name = choice.to or find_mounted_copy(tx, row.name, row.collection)
     job = BackupJob(id=job_id, kind=RESTORE, entry_id=entry.id, node_id=node.id, name=name)
     return _queue_for(tx, rights, "backup.restore", row, job)
 
@@ -173,7 +174,7 @@ def plan_restore(
         return row, entry, _choose_for_path(view, rights, row, node)
     if row.is_bind and choice.force:
         raise InvalidError(f"the backup of {row.title} is restored into a new volume: omit --force")
-    name = choice.to or row.name
+    name = choice.to or find_mounted_copy(view, row.name, row.collection)
     check_volume_name(name)
     rights.require("backup.restore", row.collection, f"volume {row.name}")
     if choice.to:

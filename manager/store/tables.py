@@ -57,6 +57,7 @@ from proto.objects import (
     IdentityProvider,
     ImageTag,
     IssuerSettings,
+    LeftProject,
     LocalVolume,
     ManagedCertificate,
     Membership,
@@ -601,6 +602,9 @@ TRASHED_VOLUMES = TableSpec(
     TrashedVolume,
     (Index("name", lambda row: (row.name,)), Index("node_id", lambda row: (row.node_id,))),
 )
+LEFT_PROJECTS = TableSpec(
+    64, "left_projects", "removed project", LeftProject, (Index("stack", lambda row: (row.stack,)),)
+)
 
 TABLES: tuple[TableSpec[Any], ...] = (
     *(CLUSTERS, NODES, SERVICES, SPEC_VERSIONS, TASKS, NETWORKS),
@@ -620,6 +624,7 @@ TABLES: tuple[TableSpec[Any], ...] = (
     *(REPLICATED_VOLUMES, VOLUME_OPERATIONS, LOCAL_VOLUMES),
     RETIRING_SERVICES,
     TRASHED_VOLUMES,
+    LEFT_PROJECTS,
 )
 _DEFAULT_ACCESS_SETTINGS = AccessSettings()
 

@@ -61,6 +61,7 @@ class CopyState(msgspec.Struct, frozen=True, rename="pascal"):
 
     `Files` has the digest of each delivered file, and `Changed` the present one of those that
     differ; "" if it is gone. `Created` has new files and folders, without what is in these.
+    `Kept` are the delivered files that git ignores.
     All are empty unless the node has answered and the caller may use the volume.
     """
 
@@ -70,6 +71,7 @@ class CopyState(msgspec.Struct, frozen=True, rename="pascal"):
     folders: list[str] = []
     changed: dict[str, str] = {}
     created: list[str] = []
+    kept: list[str] = []
 
 
 class WireStoredProject(msgspec.Struct, frozen=True, rename="pascal"):
@@ -78,7 +80,11 @@ class WireStoredProject(msgspec.Struct, frozen=True, rename="pascal"):
     `Volumes` are those with the stack's prefix. `Binds` has the paths to which tasks may have
     written, by service and target. `RemovedVolumes` are those of `Mounts` that do not exist.
     `FeatureLevel` is the cluster's. `ReadOnlyMounts` are files that
-    stay read-only. `Copies` are the working copies with data, by their name without its last part.
+    stay read-only. `Copies` are the working copies with data, by their name without its last part,
+    and `Unwritten` the others that have `Kept` files. `Uses` has the services and targets of each
+    of `Mounts`, which outlive the stack; `Services` are those that exist. `Restorable` are the
+    copies in the trash or in a backup, named like `Copies`, and `Mounted` has the full name of
+    each that services have.
     """
 
     meaning: Literal["", "stack", "compose"] = ""
@@ -90,6 +96,11 @@ class WireStoredProject(msgspec.Struct, frozen=True, rename="pascal"):
     read_only_mounts: list[str] = []
     copies: dict[str, CopyState] = {}
     feature_level: int = 0
+    unwritten: dict[str, CopyState] = {}
+    uses: dict[str, list[tuple[str, str]]] = {}
+    services: list[str] = []
+    restorable: list[str] = []
+    mounted: dict[str, str] = {}
 
 
 def is_same_project(stored: str, wanted: str, has_same_files: Callable[[], bool]) -> bool:
@@ -98,6 +109,12 @@ def is_same_project(stored: str, wanted: str, has_same_files: Callable[[], bool]
         return True
     # A folder may have been moved or copied. Two repositories may come from one template.
     return any(origin[:1] in {"", "/"} for origin in (stored, wanted)) and has_same_files()
+
+
+def contains_path(outer: str, inner: str) -> bool:
+    """Tell whether a project's path, such as `./data`, is another one or a folder above it."""
+    rest = f"{inner}/".removeprefix(f"{outer}/")
+    return rest != f"{inner}/" and not rest.startswith("../")
 
 
 def is_folder_volume(stack: str, name: str) -> bool:

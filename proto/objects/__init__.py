@@ -180,7 +180,7 @@ from proto.objects.spec import (
     ownership_of,
     with_ownership,
 )
-from proto.objects.stacks import ProjectMount, StackProject, StackRevision
+from proto.objects.stacks import LeftProject, ProjectMount, StackProject, StackRevision
 from proto.objects.standalone import (
     ALL_ADDRESSES,
     ALL_ADDRESSES6,
@@ -293,6 +293,7 @@ __all__ = [
     "JoinTokens",
     "LeftData",
     "LeftPath",
+    "LeftProject",
     "Listener",
     "LocalVolume",
     "ManagedCertificate",

@@ -68,7 +68,7 @@ from proto.objects.spec import (
     ServiceSpec,
     Stored,
 )
-from proto.objects.stacks import StackRevision
+from proto.objects.stacks import LeftProject, StackRevision
 from proto.objects.storage import CachedImage, CacheSettings, StorageSettings
 from proto.objects.trust import TrustPolicy
 from proto.objects.volumes import LocalVolume, TrashedVolume
@@ -851,6 +851,7 @@ Object = (
     | VolumeOperation
     | LocalVolume
     | TrashedVolume
+    | LeftProject
 )
 
 ObservedObject = Cluster | Node | Service

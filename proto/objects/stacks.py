@@ -18,6 +18,7 @@ class ProjectMount(Stored, frozen=True):
         parts: the names of the secrets that have its files, or the volume's first content.
         is_used: False if no service mounts it any more, and only the choice is remembered.
         follows_mode: whether files are writable unless mounted with `:ro`; not those of 0.3.
+        uses: the services that mount it, each with its target; also removed ones.
     """
 
     source: str
@@ -27,12 +28,25 @@ class ProjectMount(Stored, frozen=True):
     parts: tuple[str, ...] = ()
     is_used: bool = True
     follows_mode: bool = False
+    uses: tuple[tuple[str, str], ...] = ()
 
 
 class StackProject(Stored, frozen=True):
     """Gives a stack Compose's meaning. `origin` is the project's repository or folder."""
 
     origin: str = ""
+    mounts: tuple[ProjectMount, ...] = ()
+
+
+class LeftProject(Stored, frozen=True):
+    """The mounts of a removed stack, for its successor. `id` is `COLLECTION STACK`."""
+
+    id: str
+    version: int = 0
+    created_at: float = 0.0
+    updated_at: float = 0.0
+    stack: str = ""
+    collection: str = "/"
     mounts: tuple[ProjectMount, ...] = ()
 
 

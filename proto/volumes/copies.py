@@ -9,7 +9,7 @@ from __future__ import annotations
 import hashlib
 import posixpath
 import re
-from collections.abc import Iterable
+from collections.abc import Callable, Collection, Iterable
 
 from proto.errors import InvalidError
 from proto.objects import Mount
@@ -50,6 +50,22 @@ def find_family(name: str) -> str:
     """Return what the names of all copies of a path begin with; "" if it is no copy's name."""
     found = _NAME.fullmatch(name)
     return found[1] if found else ""
+
+
+def name_place(name: str) -> str:
+    """Return what stands for a volume in a stack's table; all copies of a path are one place."""
+    return f"{family}-*" if (family := find_family(name)) else name
+
+
+def lacks_kept_files(
+    files: Collection[str], kept: Collection[str], is_present: Callable[[str], bool]
+) -> bool:
+    """Tell whether only a copy has some files that git ignores, as after a fresh clone.
+
+    A folder that git ignores as a whole is a build's output, whose former files are no data.
+    """
+    lacking = sum(not is_present(path) for path in kept)
+    return bool(lacking) and (len(kept) < len(files) or lacking == len(kept))
 
 
 def digest_content(chunks: Iterable[bytes | memoryview], *, is_link: bool = False) -> str:

@@ -10,7 +10,7 @@ from typing import Any, NamedTuple, Protocol
 from msgspec.structs import replace
 
 from proto.containers.archives import UNPACKED_BYTES_MAX
-from proto.deployments.projects import FILES, VOLUME, WireMount, WireStoredProject
+from proto.deployments.projects import VOLUME, WireMount, WireStoredProject
 from proto.errors import InvalidError
 from proto.monitoring.checks import some_of
 from proto.text import printable
@@ -18,7 +18,7 @@ from stack.loading.manifest import Manifest
 from stack.project import guessing
 from stack.project.archive import Entry, Folder, describe_files, measure_entries, walk
 from stack.project.guessing import SQLITE_MAGIC
-from stack.project.sources import EMPTY, Source, format_override, list_parents
+from stack.project.sources import EMPTY, WRITABLE, Source, format_override, list_parents
 
 _PLAIN_FOLDER = Entry("", stat.S_IFDIR | 0o755)
 
@@ -98,8 +98,6 @@ class DataPlanner:
 
     def fill_volume(self, source: Source, mount: WireMount, top: Entry | None) -> WireMount:
         """Return a mount with its seed and its note; raises `InvalidError` or `OSError`."""
-        if mount.volume != f"{self._stack}_{source.name_object(self._stack)}":
-            return replace(mount, note=f"{mount.subpath} in volume {mount.volume}")
         if mount.subpath and any(use.is_writable for use in source.uses):
             self._check_database_file(source, mount, top)
         has_content = source.override != EMPTY and self._has_content(source, top)
@@ -167,12 +165,12 @@ class DataPlanner:
 
     def _keep_volume(self, source: Source, mount: WireMount, *, has_content: bool) -> WireMount:
         note = f"volume {mount.volume}"
-        if all(known.source != source.name for known in self._stored.mounts):
+        if mount.volume not in self._remembered or not self._stored.meaning:
             self._seeder.warn(source, describe_leftover(self._stack, mount.volume))
         if has_content:
             note += ", which keeps its data; the project's copy is not uploaded"
             if not (source.override or any(map(guessing.is_server_target, source.targets))):
-                note += f" (if it is no data, set {format_override(source.name, FILES)})"
+                note += f" (if it is no data, set {format_override(source.name, WRITABLE)})"
         is_dropped = source.override == EMPTY and not mount.subpath
         return replace(mount, note=note, parts=[] if is_dropped else mount.parts)
 

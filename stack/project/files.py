@@ -27,7 +27,7 @@ from stack.project.sources import (
     WRITABLE,
     Source,
     format_override,
-    list_parents,
+    is_writable,
 )
 from stack.project.texts import TextFolder
 
@@ -63,7 +63,6 @@ class FilePlanner:
 
     def __init__(
         self,
-        stack: str,
         stored: WireStoredProject,
         folder: Folder,
         sources: Mapping[str, Source],
@@ -73,7 +72,6 @@ class FilePlanner:
         covered: Collection[str],
     ) -> None:
         """Keep the parts of a deployment; no task sees the paths that are `covered`."""
-        self._stack = stack
         self._stored = stored
         self._folder = folder
         self._sources = sources
@@ -126,11 +124,9 @@ class FilePlanner:
         return source.name not in self._stored.read_only_mounts
 
     def _is_copy(self, source: Source, top: Entry | None) -> bool:
-        if source.override:
-            return source.override == WRITABLE
-        mounted = (source, *list_parents(self._sources, source.path))
-        is_written = any(use.is_writable for found in mounted for use in found.uses)
-        if not (is_written and self._follows_mode(source)):
+        if source.override or source.is_copy:
+            return source.override == WRITABLE or source.is_copy
+        if not (is_writable(self._sources, source) and self._follows_mode(source)):
             return False
         return top is None or not editing.is_private(source.name, top, partial(self._read, source))
 
@@ -211,7 +207,7 @@ class FilePlanner:
             self.private.append((source, replace(mount, note=_KEY_NOTE)))
 
     def _fill_copy(self, source: Source, mount: WireMount, entries: list[Entry]) -> WireMount:
-        family = f"{self._stack}_{source.name_object(self._stack)}"
+        family = source.volume
         state, read = self._stored.copies.get(family), partial(self._read, source)
         if state is not None and not state.is_known and mount.parts:
             reason = "its node does not say what tasks have written"

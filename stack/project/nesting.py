@@ -3,9 +3,8 @@
 from __future__ import annotations
 
 import posixpath
-from collections.abc import Collection, Iterable, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator
 
-from proto.deployments.projects import FILES, VOLUME, WireStoredProject
 from proto.volumes.copies import find_family
 from stack.project import guessing
 from stack.project.archive import Folder, join_path, walk
@@ -16,16 +15,6 @@ _SKIPPED = frozenset({".git", "node_modules", "vendor"})
 _LARGE_BYTES = 1024 * 1024
 _LARGE_ENTRIES = 1000
 """A folder below both is not why files exceed their limits, and may be code with a name of data."""
-
-
-def list_stored(stored: WireStoredProject, sources: Mapping[str, Source]) -> Iterator[Source]:
-    """Yield the data that earlier deployments have kept apart from the sources' working copies."""
-    copies = {mount.source for mount in stored.mounts if mount.kind == FILES and mount.volume}
-    for source in sources.values():
-        for mount in stored.mounts if source.name in copies else ():
-            name = mount.source.removeprefix(f"{source.name}/")
-            if mount.kind == VOLUME and name != mount.source and not name.startswith(".."):
-                yield _nest(source, name)
 
 
 def list_candidates(source: Source, folder: Folder, name: str = "") -> Iterator[Source]:
@@ -74,4 +63,6 @@ def select_large(
 
 def _nest(source: Source, name: str) -> Source:
     uses = [use._replace(target=posixpath.join(use.target, name)) for use in source.uses]
-    return Source(posixpath.join(source.path, name), posixpath.join(source.name, name), uses)
+    return Source(
+        posixpath.join(source.path, name), posixpath.join(source.name, name), uses, is_implied=True
+    )

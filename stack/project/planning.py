@@ -6,6 +6,7 @@ import posixpath
 import stat
 from collections.abc import Callable, Collection, Iterable
 from dataclasses import dataclass, field
+from functools import partial
 from pathlib import PurePosixPath
 
 from msgspec.structs import replace
@@ -13,15 +14,26 @@ from msgspec.structs import replace
 from proto.deployments.projects import FILES, HOST, MOUNTS_MAX, WireMount, WireStoredProject
 from proto.errors import InvalidError
 from proto.text import printable, system_reason
+from proto.volumes.copies import FILE, lacks_kept_files
 from stack.loading.manifest import Manifest
 from stack.project import nesting
 from stack.project.archive import PRIVATE_NAMES, Entry, Folder, Packer, join_path, walk
-from stack.project.choosing import Chooser
+from stack.project.choosing import Chooser, list_implied
 from stack.project.covering import list_covered
 from stack.project.data import DataPlanner, Seeder, Surveyor, Upload
 from stack.project.files import FilePlanner, ListIgnored, Packing
+from stack.project.guessing import is_server_target
 from stack.project.rewriting import rewrite_manifest
-from stack.project.sources import EMPTY, Source, find_sources, read_overrides
+from stack.project.sources import (
+    EMPTY,
+    Source,
+    find_sources,
+    list_parents,
+    read_overrides,
+    read_renames,
+)
+from stack.project.table import Table
+from stack.project.texts import TextFolder
 
 _PART_BYTES = 480 * 1024  # Below the limit of a secret.
 _STACK_CHARACTERS = 30  # What a secret's name has left for that of the stack.
@@ -56,17 +68,21 @@ def plan_project(
     *,
     list_ignored: ListIgnored = lambda _path: None,
     surveyor: Surveyor | None = None,
+    deferred: Collection[str] = (),
 ) -> ProjectPlan:
     """Choose what becomes of each mounted path, and pack the files.
 
     With a `TextFolder`, which has only some of a project's files, the others stay as they are.
     `list_ignored` returns the files below a path that git ignores; None outside git.
-    With a `surveyor`, data of any size is planned as uploads.
+    With a `surveyor`, data of any size is planned as uploads. The `deferred` services, by their
+    full names, stay as they are.
     """
-    planner = _Planner(stack, manifest, directory, stored, folder)
+    deployed = [name for name in manifest["services"] if f"{stack}_{name}" not in deferred]
+    begin = partial(_Planner, stack, manifest, directory, stored, folder, deployed=deployed)
+    planner = begin()
     plan = planner.run(list_ignored, surveyor)
     if surveyor is not None and (inner := planner.find_inner_data(list_ignored)):
-        planner = _Planner(stack, manifest, directory, stored, folder)
+        planner = begin()
         planner.keep_apart(inner)
         plan = planner.run(list_ignored, surveyor)
     return plan
@@ -80,18 +96,23 @@ class _Planner:
         directory: str,
         stored: WireStoredProject,
         folder: Folder,
+        *,
+        deployed: Collection[str],
     ) -> None:
         self._stack = stack
         self._directory = directory
+        self._deployed = deployed
         self._stored = stored
         self._folder = folder
         self._sources = find_sources(manifest, directory)
-        self._chooser = Chooser(stack, self._sources, folder, stored)
+        renamed = read_renames(manifest, directory, self._sources)
+        self._table = Table(stack, stored, deployed, renamed)
+        self._chooser = Chooser(stack, self._sources, folder, stored, self._table)
         self._packer = Packer()
         self._contents: dict[str, bytes] = {}
+        self._add_sources(list_implied(self._table, self._sources, directory, folder))
         problems, warnings = read_overrides(manifest, directory, self._sources)
         self._plan = ProjectPlan(manifest, problems=problems, warnings=warnings)
-        self._add_sources(nesting.list_stored(stored, self._sources))
 
     def keep_apart(self, inner: list[Source]) -> None:
         """Give folders inside working copies their own volumes."""
@@ -103,7 +124,7 @@ class _Planner:
         """Return the data in new working copies that is left from earlier, or does not fit."""
         found: dict[str, Source] = {}
         volumes, is_full = set(self._stored.volumes), self._files.is_full
-        unused = volumes.difference(map(self._chooser.name_volume, self._sources.values()))
+        unused = volumes.difference(map(self._table.name_volume, self._sources.values()))
         for source in self._files.new_copies if unused or is_full else ():
             try:
                 candidates = [
@@ -112,11 +133,9 @@ class _Planner:
                     if inner.path not in self._sources
                 ]
                 absent = nesting.list_absent(source, self._folder, unused) if unused else ()
-                inner = [
-                    c for c in (*candidates, *absent) if self._chooser.name_volume(c) in unused
-                ]
+                inner = [c for c in (*candidates, *absent) if self._table.name_volume(c) in unused]
                 # Tasks have written to all of an existing copy, which a new volume would hide.
-                if is_full and self._chooser.name_volume(source) not in self._stored.copies:
+                if is_full and self._table.name_volume(source) not in self._stored.copies:
                     inner += nesting.select_large(candidates, self._folder, list_ignored)
             except OSError as error:
                 self._fail(source, error)
@@ -138,13 +157,18 @@ class _Planner:
         for source in self._sources.values():
             try:
                 self._chooser.choose(source)
-            except OSError as error:
+            except (OSError, InvalidError) as error:
                 self._fail(source, error)
+        held = {holder.mount.source for holder in self._chooser.holders.values()}
+        for path, source in list(self._sources.items()):
+            if not source.uses and source.name not in held:
+                del self._sources[path]
+                chosen.pop(path, None)
         packing = Packing(
             *(self._packer, self._walk, self._pack, self._warn, self._contents, plan.inputs)
         )
         self._files = FilePlanner(
-            *(self._stack, self._stored, self._folder, self._sources, packing),
+            *(self._stored, self._folder, self._sources, packing),
             list_ignored=list_ignored,
             covered=list_covered(plan.manifest, self._sources),
         )
@@ -165,8 +189,39 @@ class _Planner:
         if len(chosen) > MOUNTS_MAX:
             plan.problems.append(f"more than {MOUNTS_MAX} paths and key files are mounted")
         plan.mounts, plan.uploads = list(chosen.values()), self._data.uploads
-        plan.manifest = rewrite_manifest(plan.manifest, self._sources, chosen, self._contents)
+        plan.manifest = rewrite_manifest(
+            plan.manifest, self._sources, chosen, self._contents, self._find_databases()
+        )
         return plan
+
+    def _find_databases(self) -> dict[str, set[str]]:
+        """Return the folders of database servers, each with the services that stay without it.
+
+        An earlier release has left them out of the folders around them, and no task restarts
+        only to get one.
+        """
+        found: dict[str, set[str]] = {}
+        for path, mount in self._chooser.chosen.items():
+            source = self._sources[path]
+            known = self._stored.uses.get(source.name, ())
+            targets = (*source.targets, *(at for name, at in known if name not in self._deployed))
+            if mount.kind == FILES or not any(map(is_server_target, targets)):
+                continue
+            users, found[path] = self._table.list_users(mount), set()
+            for parent in list_parents(self._sources, path) if users else ():
+                had = {service for service, _ in self._stored.uses.get(parent.name, ())}
+                inner = posixpath.relpath(path, parent.path)
+                has = {
+                    use.service
+                    for use in parent.uses
+                    for mounts in [self._plan.manifest["services"][use.service]["volumes"]]
+                    if all(m.get("target") != posixpath.join(use.target, inner) for m in mounts)
+                }
+                found[path] |= (had & has).intersection(self._stored.services) - users
+            for service in sorted(found[path]):
+                remedy = f"to give it that folder, run `swarm service rm {self._stack}_{service}`"
+                self._warn(source, f"service {service} does not see it; {remedy} and deploy again")
+        return found
 
     def _explain(self, error: OSError | InvalidError) -> str:
         if isinstance(error, InvalidError):
@@ -175,8 +230,10 @@ class _Planner:
         return f"cannot read {printable(name, 300)}: {system_reason(error)}"
 
     def _fail(self, source: Source, error: OSError | InvalidError) -> None:
-        subject = f"service {source.uses[0].service}: mount {printable(source.name, 300)}"
-        self._plan.problems.append(f"{subject}: {self._explain(error)}")
+        service = f"service {source.uses[0].service}: " if source.uses else ""
+        subject = f"{service}mount {printable(source.name, 300)}"
+        hint = "" if source.uses else " (it holds the folders that services mount from inside it)"
+        self._plan.problems.append(f"{subject}{hint}: {self._explain(error)}")
 
     def _warn(self, source: Source, text: str) -> None:
         self._plan.warnings.append(f"mount {printable(source.name, 300)}: {text}")
@@ -188,6 +245,13 @@ class _Planner:
         for path in dict.fromkeys(self._chooser.find_binds(source)):
             self._plan.replaced_binds.append(path)
             self._warn(source, f"tasks no longer use {path} on their node, which stays as it is")
+        if (holder := self._chooser.holders.get(source.path)) is not None:
+            outer = {row.source: row for row in self._chooser.chosen.values()}
+            volume = outer.get(holder.mount.source, holder.mount).volume
+            noun = "writable files" if mount.kind == FILES else "data"
+            return replace(
+                mount, volume=volume, note=f"part of the {noun} of {holder.mount.source}"
+            )
         top = self._folder.find(source.path)
         if top is None and "\\" in source.name:
             raise InvalidError("the project has no such path: separate folders with /")
@@ -196,8 +260,27 @@ class _Planner:
                 "a socket or device cannot travel: use its absolute path on the node"
             )
         if mount.kind == FILES:
-            return self._files.fill(source, mount, top)
+            return self._fill_files(source, mount, top)
         return self._data.fill_volume(source, mount, top)
+
+    def _fill_files(self, source: Source, mount: WireMount, top: Entry | None) -> WireMount:
+        """Keep the present copy if a new one would part two services, or lack some files."""
+        if top is None and source.is_implied and not isinstance(self._folder, TextFolder):
+            parts = mount.parts if mount.subpath == FILE else []
+            return replace(mount, parts=parts, note="writable files, which only the cluster has")
+        filled, state = (
+            self._files.fill(source, mount, top),
+            self._stored.unwritten.get(source.volume),
+        )
+
+        def is_present(name: str) -> bool:
+            return self._folder.find(join_path(source.path, name)) is not None
+
+        if filled.volume and state and lacks_kept_files(state.files, state.kept, is_present):
+            return replace(filled, volume=state.volume)
+        if filled.volume and self._table.is_shared(mount) and not self._table.has_data(mount):
+            return replace(filled, volume=self._stored.mounted.get(source.volume, filled.volume))
+        return filled
 
     def _walk(
         self,
@@ -217,7 +300,7 @@ class _Planner:
         """
         known = {
             posixpath.normpath(posixpath.join(self._directory, name)): other
-            for name, other in self._chooser.stored.items()
+            for name, other in self._table.rows.items()
         }
         skipped = {
             path

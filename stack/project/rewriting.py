@@ -3,16 +3,15 @@
 from __future__ import annotations
 
 import posixpath
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from typing import Any
 
 from msgspec.structs import replace
 
 from proto.containers.archives import ARCHIVES_LABEL, WRITABLE_LABEL, Archive, format_archives
 from proto.deployments.projects import FILES, HOST, PART_LABEL, WireMount
-from proto.volumes.copies import COPY_LABEL
+from proto.volumes.copies import COPY_LABEL, FILE
 from stack.loading.manifest import Manifest
-from stack.project.guessing import is_server_target
 from stack.project.sources import REPLACE, Source, is_project_mount, list_parents
 
 _Keys = dict[str, Any]
@@ -23,8 +22,12 @@ def rewrite_manifest(
     sources: Mapping[str, Source],
     chosen: Mapping[str, WireMount],
     contents: Mapping[str, bytes],
+    databases: Mapping[str, Collection[str]],
 ) -> Manifest:
-    """Return a manifest that any stack could have. Parts without `contents` stay as they are."""
+    """Return a manifest that any stack could have. Parts without `contents` stay as they are.
+
+    The folders around `databases` get them read-only, except in the services that they name.
+    """
     secrets, volumes = dict(manifest.get("secrets", {})), dict(manifest.get("volumes", {}))
     seeds = {mount.volume: tuple(mount.parts) for mount in chosen.values() if mount.parts}
     keys = {item.get("name"): key for key, item in volumes.items()}
@@ -34,24 +37,24 @@ def rewrite_manifest(
             volumes[mount.volume] = volumes.get(keys.get(mount.volume), {"name": mount.volume})
         elif mount.volume:
             volumes[mount.volume] = {"name": mount.volume, "labels": {COPY_LABEL: "true"}}
-        for part in mount.parts:
+    inner = _find_inner_data(sources, chosen)
+    private = {path for path, source in sources.items() if source.is_key}
+    replaced: dict[str, tuple[str, ...]] = {}
+    for path, mount in chosen.items():  # The folder that has a volume comes before its parts.
+        names = (name for name, choice in sources[path].settled.items() if choice == REPLACE)
+        replaced.setdefault(mount.volume, tuple(sorted(names)))
+    services = {}
+    for name, service in manifest["services"].items():
+        mounts = list(_list_mounts(name, service, inner, databases))
+        rewritten = _rewrite_service(service, mounts, chosen, seeds, replaced)
+        services[name] = _label_keys(rewritten, mounts, private)
+    used = {ref["source"] for service in services.values() for ref in service.get("secrets", ())}
+    for mount in chosen.values():
+        for part in filter(used.__contains__, mount.parts):
             secrets[part] = {"name": part, "external": True}
             if part in contents:
                 labels = {PART_LABEL: mount.source}
                 secrets[part] = {"name": part, "labels": labels, "data": contents[part]}
-    inner = _find_inner_data(sources, chosen)
-    replaced = {
-        path: tuple(sorted(name for name, choice in source.settled.items() if choice == REPLACE))
-        for path, source in sources.items()
-    }
-    private = {path for path, source in sources.items() if source.is_key}
-    services = {
-        name: _label_keys(
-            _rewrite_service(service, mounts, chosen, seeds, replaced), mounts, private
-        )
-        for name, service in manifest["services"].items()
-        for mounts in [list(_list_mounts(service, inner))]
-    }
     return manifest | {"services": services, "secrets": secrets, "volumes": volumes}
 
 
@@ -62,21 +65,28 @@ def _find_inner_data(
     found: dict[str, list[str]] = {}
     for path, mount in chosen.items():
         is_in_memory = mount.kind == FILES and not mount.volume
-        if (is_in_memory and not sources[path].is_private) or (
-            mount.kind != FILES and any(map(is_server_target, sources[path].targets))
-        ):
+        if is_in_memory and not sources[path].is_private:
             continue
+        is_covering = not is_in_memory  # A key covers the empty file that a working copy has.
         for parent in list_parents(sources, path):
             outer = chosen.get(parent.path)
-            if is_in_memory and not (outer and outer.kind == FILES and outer.volume):
+            is_covering |= bool(outer and outer.kind == FILES and outer.volume)
+            if not is_covering:
                 continue
-            if outer is None or (outer.kind, outer.volume) == (mount.kind, mount.volume):
+            if outer is None or (
+                not is_in_memory and (outer.kind, outer.volume) == (mount.kind, mount.volume)
+            ):
                 break
             found.setdefault(parent.path, []).append(path)
     return found
 
 
-def _list_mounts(service: _Keys, inner: Mapping[str, list[str]]) -> Iterator[_Keys]:
+def _list_mounts(
+    name: str,
+    service: _Keys,
+    inner: Mapping[str, list[str]],
+    databases: Mapping[str, Collection[str]],
+) -> Iterator[_Keys]:
     """Yield a service's mounts, and one for the data in each mounted folder."""
     own = service.get("volumes", ())
     targets = {posixpath.normpath(volume.get("target", "")) for volume in own}
@@ -85,9 +95,10 @@ def _list_mounts(service: _Keys, inner: Mapping[str, list[str]]) -> Iterator[_Ke
         for path in inner.get(volume["source"], ()) if is_project_mount(volume) else ():
             relative = posixpath.relpath(path, volume["source"])
             target = posixpath.normpath(posixpath.join(volume.get("target", ""), relative))
-            if target not in targets:
+            if target not in targets and name not in databases.get(path, ()):
                 targets.add(target)
-                yield volume | {"source": path, "target": target}
+                mode = {"read_only": True} if path in databases else {}
+                yield volume | mode | {"source": path, "target": target}
 
 
 def _label_keys(service: _Keys, mounts: list[_Keys], keys: set[str]) -> _Keys:
@@ -120,10 +131,13 @@ def _rewrite_service(
             else:
                 options = {"nocopy": True, **({"subpath": mount.subpath} if mount.subpath else {})}
                 volumes.append(kept | {"type": "volume", "source": mount.volume, "volume": options})
+                if mount.kind == FILES and mount.subpath == FILE and not mount.parts:
+                    continue  # The project no longer has the file that a task has changed.
                 if mount.kind == FILES:
-                    own = replaced[volume["source"]]
-                    archive = Archive(target, tuple(mount.parts), is_seed=True, is_copy=True)
-                    archives.append(replace(archive, replaced=own))
+                    archive = Archive(
+                        target, seeds.get(mount.volume, ()), is_seed=True, is_copy=True
+                    )
+                    archives.append(replace(archive, replaced=replaced[mount.volume]))
                 # An empty volume should belong to a task that writes to it.
                 elif mount.volume in seeds or mount.subpath or not kept["read_only"]:
                     archives.append(Archive(target, seeds.get(mount.volume, ()), is_seed=True))

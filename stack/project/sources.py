@@ -33,6 +33,8 @@ class Source:
 
     `settled` has `KEEP` or `REPLACE` for relative paths in it. A file in a working copy that stays
     in memory `is_private`. Such a file `is_key` wherever it is, and writable without `:ro`.
+    A path `is_implied` if only the stack's table names it. The chooser sets the name of its own
+    `volume`, and `is_copy` if it stays a working copy in any mode.
     """
 
     path: str
@@ -42,6 +44,9 @@ class Source:
     settled: dict[str, str] = field(default_factory=dict)
     is_private: bool = False
     is_key: bool = False
+    is_implied: bool = False
+    volume: str = ""
+    is_copy: bool = False
 
     @property
     def targets(self) -> list[str]:
@@ -60,17 +65,21 @@ def is_project_mount(volume: Mapping[str, Any]) -> bool:
     return volume.get("type") == PROJECT_MOUNT
 
 
+def name_path(path: str, directory: str) -> str:
+    """Return a path as the table has it, such as `./data`."""
+    name = posixpath.relpath(posixpath.join(directory, path), directory)
+    return name if name.partition("/")[0] in {".", ".."} else f"./{name}"
+
+
 def find_sources(manifest: Manifest, directory: str) -> dict[str, Source]:
     """Return the mounted paths by their absolute paths, parents first."""
     found: dict[str, Source] = {}
     for service, keys in manifest["services"].items():
         for volume in filter(is_project_mount, keys.get("volumes", ())):
             path = volume["source"]
-            name = posixpath.relpath(path, directory)
-            name = name if name.partition("/")[0] in {".", ".."} else f"./{name}"
             target = posixpath.normpath(volume.get("target", ""))
             use = Use(service, target, not volume.get("read_only"))
-            found.setdefault(path, Source(path, name)).uses.append(use)
+            found.setdefault(path, Source(path, name_path(path, directory))).uses.append(use)
     return dict(sorted(found.items()))
 
 
@@ -80,6 +89,28 @@ def list_parents(sources: Mapping[str, Source], path: str) -> Iterator[Source]:
         path = parent
         if path in sources:
             yield sources[path]
+
+
+def is_writable(sources: Mapping[str, Source], source: Source) -> bool:
+    """Tell whether a service can write to a path, also through a folder above it."""
+    mounted = (source, *list_parents(sources, source.path))
+    return any(use.is_writable for found in mounted for use in found.uses)
+
+
+def read_renames(
+    manifest: Manifest, directory: str, sources: Mapping[str, Source]
+) -> dict[str, str]:
+    """Return the former paths of renamed folders by their new ones, unless they are mounted."""
+    mounted = {source.name for source in sources.values()}
+    return {
+        name_path(str(name), directory): name_path(choice, directory)
+        for name, choice in (manifest.get(MOUNT_CHOICES) or {}).items()
+        if _is_path(choice) and name_path(choice, directory) not in mounted
+    }
+
+
+def _is_path(choice: object) -> bool:
+    return isinstance(choice, str) and choice.partition("/")[0] in {".", ".."}
 
 
 def read_overrides(
@@ -92,8 +123,12 @@ def read_overrides(
         path = posixpath.normpath(posixpath.join(directory, str(name)))
         found = [sources[path]] if path in sources else []
         found += list_parents(sources, path) if choice in (KEEP, REPLACE) else ()
+        if _is_path(choice):
+            continue
         if choice not in (FILES, VOLUME, EMPTY, WRITABLE, KEEP, REPLACE):
-            choices = "files, writable, volume, empty, keep or replace"
+            choices = (
+                "files, writable, volume, empty, keep, replace, or its former path, such as ./data"
+            )
             problems.append(f"{MOUNT_CHOICES}: {quoted(str(name))} must be {choices}")
         elif not found:
             warnings.append(f"{MOUNT_CHOICES}: no service mounts {quoted(str(name))}")

@@ -5,7 +5,7 @@ from __future__ import annotations
 import base64
 import hashlib
 
-from cli.commands.backups.progress import DETACH, follow_jobs, warn_of_omitted
+from cli.commands.backupjobs import DETACH, follow_jobs, warn_of_omitted
 from cli.errors import CommandError
 from cli.files.backupfile import BackupHeader, by_identity
 from cli.files.contentfile import given_text

@@ -6,8 +6,8 @@ import base64
 import contextlib
 from typing import Any
 
+from cli.commands.backupjobs import JobFollower
 from cli.commands.backups.access import read_access
-from cli.commands.backups.progress import JobFollower
 from cli.commands.clusters.cluster import LISTEN_DEFAULT
 from cli.errors import CommandError
 from cli.files.backupfile import BackupHeader, by_identity, is_recipient

@@ -6,8 +6,8 @@ from pathlib import Path
 from typing import Any
 
 from cli.commands import common
+from cli.commands.backupjobs import DETACH, describe_job, follow_jobs, warn_of_omitted
 from cli.commands.backups.access import ACCESS_FLAGS, read_access
-from cli.commands.backups.progress import DETACH, describe_job, follow_jobs, warn_of_omitted
 from cli.commands.images.repo import ago
 from cli.consent import post_change, with_consent
 from cli.errors import CommandError

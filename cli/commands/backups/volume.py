@@ -6,8 +6,10 @@ import heapq
 from typing import Any
 
 from cli.commands import common
-from cli.commands.backups.progress import DETACH, follow_jobs, warn_of_omitted
+from cli.commands.backupjobs import DETACH, follow_jobs, warn_of_omitted
 from cli.commands.images.repo import ago
+from cli.commands.project.locating import FILE, NAME
+from cli.commands.project.volumes import list_names, name_present
 from cli.errors import CommandError
 from cli.output.views import Listing, Row
 from cli.parsing.flags import Flag, Flags
@@ -75,7 +77,8 @@ def _list(console: Console, flags: Flags, arguments: list[str]) -> None:
     node, name = flags.text("node"), next(iter(arguments), None)
     sets = [
         row
-        for row in console.engine.get(VOLUMES_PATH, {"name": name})
+        for volume in (list_names(console, flags, name) if name else [name])
+        for row in console.engine.get(VOLUMES_PATH, {"name": volume})
         if row["Node"] == node or row["NodeID"].startswith(node)
     ]
     if not console.engine.get(STATUS_PATH)["HasTarget"]:
@@ -108,10 +111,11 @@ def _cancel(console: Console, flags: Flags, path: str, name: str) -> None:
 
 
 def _back_up(console: Console, flags: Flags, arguments: list[str]) -> None:
+    name = name_present(console, flags, arguments[0])
     if flags.is_on("cancel"):
-        _cancel(console, flags, "backup/cancel", arguments[0])
+        _cancel(console, flags, "backup/cancel", name)
         return
-    _start(console, flags, "backup", {"Name": arguments[0]})
+    _start(console, flags, "backup", {"Name": name})
     if not flags.is_on(DETACH.name):
         warn_of_omitted(console)
 
@@ -137,18 +141,32 @@ def _choose_backup(flags: Flags, name: str) -> dict[str, object]:
     return {"Name": name, "BackupID": flags.text("id")}
 
 
+def _choose_volume(console: Console, flags: Flags, reference: str, before: float = 0.0) -> str:
+    """Of the working copies that a path has had, return the one with the backup that is meant."""
+    names = list_names(console, flags, reference)
+    found = [
+        (backup["TakenAt"], name)
+        for name in (names if len(names) > 1 else ())
+        for row in console.engine.get(VOLUMES_PATH, {"name": name})
+        for backup in row["Backups"]
+        if backup["ID"].startswith(flags.text("id"))
+        if not before or _parse_moment(backup["TakenAt"], console.now) < before + 1
+    ]
+    return max(found, default=("", names[0]))[1]
+
+
 def _restore(console: Console, flags: Flags, arguments: list[str]) -> None:
-    (name,) = arguments
+    before = max(_parse_moment(flags["at"], console.now), 1.0) if "at" in flags else 0.0
+    name = _choose_volume(console, flags, arguments[0], before)
     if flags.is_on("cancel"):
         _cancel(console, flags, "cancel", name)
         return
-    before = max(_parse_moment(flags["at"], console.now), 1.0) if "at" in flags else 0.0
     body = _choose_backup(flags, name) | {"Before": before, "To": flags.text("to")}
     _start(console, flags, "restore", body | {"Force": flags.is_on("force")})
 
 
 def _remove(console: Console, flags: Flags, arguments: list[str]) -> None:
-    (name,) = arguments
+    name = _choose_volume(console, flags, arguments[0])
     if flags.is_on("cancel"):
         _cancel(console, flags, "remove/cancel", name)
         return
@@ -160,15 +178,18 @@ def _remove(console: Console, flags: Flags, arguments: list[str]) -> None:
 
 
 _NODE = Flag("node", "string", "The volume's node, if several have the name")
+_PROJECT = (FILE._replace(short=""), NAME)
 _ID = Flag("id", "string", "A backup from swarm volume backups")
 BACKUP = Spec(
     _back_up,
-    (Flag("cancel", "", "End a backup that runs or waits"), DETACH, _NODE),
-    "[OPTIONS] VOLUME",
+    (Flag("cancel", "", "End a backup that runs or waits"), DETACH, _NODE, *_PROJECT),
+    "[OPTIONS] VOLUME|PATH",
     least=1,
     most=1,
 )
-LIST = Spec(_list, (common.FORMAT, _NODE, common.QUIET_IDS), "[OPTIONS] [VOLUME]", most=1)
+LIST = Spec(
+    _list, (common.FORMAT, _NODE, *_PROJECT, common.QUIET_IDS), "[OPTIONS] [VOLUME|PATH]", most=1
+)
 RESTORE = Spec(
     _restore,
     (
@@ -183,9 +204,10 @@ RESTORE = Spec(
         ),
         _ID,
         Flag("node", "string", "The volume's node, or another one if that is gone"),
+        *_PROJECT,
         Flag("to", "string", "Fill the volume with this name, and leave the original alone"),
     ),
-    "[OPTIONS] VOLUME",
+    "[OPTIONS] VOLUME|PATH",
     least=1,
     most=1,
 )
@@ -197,8 +219,9 @@ REMOVE = Spec(
         Flag("force", "", "Do not prompt for confirmation", "f"),
         _ID,
         _NODE,
+        *_PROJECT,
     ),
-    "[OPTIONS] VOLUME",
+    "[OPTIONS] VOLUME|PATH",
     least=1,
     most=1,
 )

@@ -11,6 +11,7 @@ from cli.commands import common, habits
 from cli.commands.project.locating import FILE, LOCATING, Project, open_project
 from cli.commands.project.timeout import TIMEOUT, check_timeout
 from cli.commands.stacks.objects import stack_filter
+from cli.commands.stacks.plan import fetch_project
 from cli.commands.stacks.stack import REMOVE, is_followed, remove_objects
 from cli.commands.volumetrash import print_removal
 from cli.connection.choice import chosen_context
@@ -25,14 +26,18 @@ from cli.plans.projects import (
     StackVolume,
     choose_volumes,
     convert_volume,
+    divide_folders,
     list_dependents,
 )
 from cli.program import Console, Spec
+from proto.deployments.projects import is_folder_volume
 from proto.errors import InvalidError, SwarmError
+from proto.volumes.copies import name_place
 from proto.volumes.trashwire import TRASH_PATH
 
 RELEASE_SECONDS_MAX = 30.0
 """How long a node may take to remove the containers of tasks that have ended."""
+_RESET = Flag("reset-folders", "", "Also put the data of its mounted folders into the trash")
 _TASK_LABEL = "com.docker.swarm.task.id"
 
 
@@ -45,21 +50,19 @@ def _down(console: Console, flags: Flags, arguments: list[str]) -> None:
     }
     project, others = whole._replace(services=services), whole.services.keys() - services.keys()
     check_timeout(console, flags, services.values())
-    volumes = _plan_volumes(console, whole, extent) if flags.is_on("volumes") else []
+    takes_volumes = flags.is_on("volumes") or flags.is_on(_RESET.name)
+    volumes = _plan_volumes(console, flags, whole, extent) if takes_volumes else []
     parts = list(_describe_objects(console, project, is_whole=not others))
     trashed = [volume for volume in volumes if not volume.kept_because]
     if parts or trashed:
         console.line(f"This removes {'a part of ' * bool(others)}stack {stack} from {cluster}:")
-        console.write("".join(f"  {part}\n" for part in parts))
-        if trashed:
-            names = ", ".join(sorted({volume.name for volume in trashed}))
-            console.line(f"  volumes, into the trash: {names}")
+        console.write("".join(f"  {part}\n" for part in (*parts, *_describe_volumes(trashed))))
     else:
         console.line(f"Stack {stack} has nothing to remove on {cluster}.")
     if others and not arguments:
         names = ", ".join(sorted(others))
         console.line(f"Services of other files are kept, unless you add --remove-orphans: {names}")
-    if not flags.is_on("volumes"):
+    if not takes_volumes:
         console.line("Its volumes are kept.")
     for name, reason in sorted({(v.name, v.kept_because) for v in volumes if v.kept_because}):
         console.line(f"Volume {name} is kept: {reason}")
@@ -69,8 +72,8 @@ def _down(console: Console, flags: Flags, arguments: list[str]) -> None:
         _confirm(console, stack)
     if parts:
         _remove_services(console, project, is_whole=not others)
-    if flags.is_on("volumes"):
-        _remove_volumes(console, project, volumes)
+    if takes_volumes:
+        _remove_volumes(console, flags, project, volumes)
 
 
 def _confirm(console: Console, stack: str) -> None:
@@ -128,6 +131,12 @@ def _describe_objects(console: Console, project: Project, *, is_whole: bool) -> 
         yield "the deployments from its git repository"
 
 
+def _describe_volumes(volumes: Collection[StackVolume]) -> Iterator[str]:
+    for is_mount, words in ((False, "into the trash"), (True, "whose data stays where it is")):
+        if names := sorted({volume.name for volume in volumes if volume.is_mount == is_mount}):
+            yield f"volumes, {words}: {', '.join(names)}"
+
+
 def _list_volumes(console: Console) -> tuple[list[StackVolume], set[str]]:
     """Return the volumes of all nodes, and the IDs of the nodes that have not answered."""
     found = console.engine.get("/volumes", {"node": "*"})["Volumes"] or ()
@@ -135,7 +144,9 @@ def _list_volumes(console: Console) -> tuple[list[StackVolume], set[str]]:
     return list(dict.fromkeys(map(convert_volume, found))), silent
 
 
-def _plan_volumes(console: Console, project: Project, extent: Extent) -> list[StackVolume]:
+def _plan_volumes(
+    console: Console, flags: Flags, project: Project, extent: Extent
+) -> list[StackVolume]:
     """Return the stack's volumes.
 
     Raises:
@@ -146,14 +157,29 @@ def _plan_volumes(console: Console, project: Project, extent: Extent) -> list[St
         project.stack, listed, console.engine.get("/services"), extent.external
     )
     volumes = limit_volumes(volumes, project.services.values(), extent)
+    rows = fetch_project(console, project.stack)["Mounts"] if volumes else ()
+    places = {name_place(row["Volume"]) for row in rows}
+
+    def is_folder(name: str) -> bool:
+        is_declared = name in extent.volumes
+        return name_place(name) in places or (
+            is_folder_volume(project.stack, name) and not is_declared
+        )
+
+    volumes = divide_folders(
+        volumes,
+        is_folder,
+        takes_named=flags.is_on("volumes"),
+        takes_folders=flags.is_on(_RESET.name),
+    )
     for volume in volumes:
-        if volume.node_id in silent:
+        if volume.node_id in silent and not volume.kept_because:
             node = common.node_names(console).get(volume.node_id, volume.node_id)
             raise CommandError(
                 f"nothing was removed: volume {volume.name} is on node {node}, which does not "
                 "respond; bring it back or remove it, or leave out --volumes"
             )
-    _require_trash(console, [volume for volume in volumes if not volume.kept_because])
+    _require_trash(console, [v for v in volumes if not (v.kept_because or v.is_mount)])
     return volumes
 
 
@@ -167,7 +193,9 @@ def _require_trash(console: Console, volumes: Collection[StackVolume]) -> None:
             )
 
 
-def _remove_volumes(console: Console, project: Project, planned: Sequence[StackVolume]) -> None:
+def _remove_volumes(
+    console: Console, flags: Flags, project: Project, planned: Sequence[StackVolume]
+) -> None:
     """Remove the volumes that the user has agreed to, and those that tasks have made since."""
     listed, silent = _list_volumes(console)
     kept = {volume.name for volume in planned if volume.kept_because}
@@ -175,10 +203,13 @@ def _remove_volumes(console: Console, project: Project, planned: Sequence[StackV
     errors: list[SwarmError] = []
     for volume in listed:
         is_new = volume.stack == project.stack and volume.name in _list_sources(project)
+        is_folder = is_folder_volume(project.stack, volume.name)
+        is_new = is_new and flags.is_on(_RESET.name if is_folder else "volumes")
         if volume.name in kept or not (is_new or (volume.node_id, volume.name) in agreed):
             continue
         try:
-            if volume.is_remote or volume.state == IN_USE or not _remove_volume(console, volume):
+            is_remote = volume.is_remote and not volume.is_mount
+            if is_remote or volume.state == IN_USE or not _remove_volume(console, volume):
                 console.line(f"Volume {volume.name} is kept: {SHARED}")
         except DaemonError as error:
             errors.append(CommandError(f"volume {volume.name} was not removed: {error.reason}"))
@@ -225,8 +256,9 @@ DOWN = Spec(
         *LOCATING,
         Flag("dry-run", "", "Only show what would be removed"),
         Flag("remove-orphans", "", "Also remove the stack's services that are not in the files"),
+        _RESET,
         TIMEOUT,
-        Flag("volumes", "", "Also put its volumes into the trash, except external and shared", "v"),
+        Flag("volumes", "", "Also put its named and anonymous volumes into the trash", "v"),
         Flag("yes", "", "Do not ask for a confirmation", "y"),
     ),
     "[OPTIONS] [SERVICE...]",

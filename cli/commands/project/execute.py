@@ -12,13 +12,13 @@ from typing import Any
 from cli.commands import habits
 from cli.commands.nodeflag import NODE, with_node
 from cli.commands.project.locating import FILE, NAME
-from cli.commands.project.targets import find_container
+from cli.commands.project.targets import INDEX, find_container
 from cli.connection.transport import CHUNK_BYTES, DuplexStream, Engine, quoted
 from cli.errors import CommandError
 from cli.output import terminal
 from cli.output.logstream import FrameReader
 from cli.parsing import values
-from cli.parsing.flags import Flag, Flags, unsigned
+from cli.parsing.flags import Flag, Flags
 from cli.program import Console, Spec
 from proto.errors import SwarmError
 
@@ -139,7 +139,7 @@ EXEC = with_node(
                 "i",
             ),
             *(NAME, FILE),
-            Flag("index", "uint", "Slot of the service's task", "", unsigned),
+            INDEX,
             Flag("no-tty", "", "Allocate no pseudo-TTY", "T"),
             Flag("privileged", "", "Give extended privileges to the command"),
             Flag("tty", "", "Allocate a pseudo-TTY (default: true when run from a terminal)", "t"),

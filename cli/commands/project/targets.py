@@ -1,4 +1,4 @@
-"""Gives `swarm exec` the short names of a project's services."""
+"""Gives `swarm exec` and `swarm cp` the short names of a project's services."""
 
 from __future__ import annotations
 
@@ -8,10 +8,12 @@ from cli.commands.containers.targets import container_of
 from cli.commands.project.locating import FILE, NAME, Project, locate_project, open_project
 from cli.connection.transport import quoted
 from cli.errors import CommandError, DaemonError, UnreachableError
-from cli.parsing.flags import Flags
+from cli.parsing.flags import Flag, Flags, unsigned
 from cli.plans.selection import split_place
 from cli.program import Console
 from proto.errors import SwarmError
+
+INDEX = Flag("index", "uint", "Slot of the service's task", "", unsigned)
 
 
 def find_container(console: Console, flags: Flags, reference: str) -> str:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from cli.commands.backups.progress import JobFollower
+from cli.commands.backupjobs import JobFollower
 from cli.errors import CommandError
 from cli.program import Console
 from proto.volumes.replication.wire import OPERATIONS_PATH, VOLUMES_PATH

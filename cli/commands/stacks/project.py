@@ -39,6 +39,7 @@ def with_project(
         *(stack, loaded.manifest, settings.directory, stored, folder),
         list_ignored=folder.list_ignored,
         surveyor=LocalSurveyor() if can_upload else None,
+        deferred=loaded.part.deferred,
     )
     for warning in plan.warnings:
         settings.warn(warning)

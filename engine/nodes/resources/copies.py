@@ -32,22 +32,33 @@ _DECODER: msgspec.json.Decoder[CopyDescription | Failed] = msgspec.json.Decoder(
 
 async def describe_copies(
     request: web.Request, stack: str, names: set[str]
-) -> dict[str, CopyState]:
-    """Return the copies with data by their family; `names` are further volumes of the stack."""
+) -> tuple[dict[str, CopyState], dict[str, CopyState]]:
+    """Return the copies with data, and the others with ignored files, each by their family.
+
+    `names` are further volumes of the stack.
+    """
     control = backend_of(request).control()
     specs = (service.spec for service in control.view().services.find("stack", stack))
     mounted = {m.source for spec in specs for m in spec.task.container.mounts if is_copy(m)}
     await refresh_names(request, mounted)
     view = control.view()
     families = {find_family(name): name for name in mounted | names if find_family(name)}
-    written = sorted(filter(None, (find_written(view, stack, n) for n in families.values())))
-    states = await asyncio.gather(*(_describe(request, view, name) for name in written))
-    return {find_family(state.volume): state for state in states if state is not None}
+    written = {family: find_written(view, stack, name) for family, name in families.items()}
+    asked = [(name, VolumeContent.DATA) for name in written.values() if name]
+    asked += [(name, VolumeContent.EMPTY) for name in mounted if not written[find_family(name)]]
+    states = await asyncio.gather(*(_describe(request, view, *pair) for pair in sorted(asked)))
+    found = {find_family(state.volume): state for state in states if state is not None}
+    return (
+        {family: state for family, state in found.items() if written[family]},
+        {family: state for family, state in found.items() if state.kept and not written[family]},
+    )
 
 
-async def _describe(request: web.Request, view: View, name: str) -> CopyState | None:
+async def _describe(
+    request: web.Request, view: View, name: str, content: VolumeContent
+) -> CopyState | None:
     """Ask the node that has last used a copy; None if it was removed for a fresh start."""
-    found = [row for row in rows.list_named(view, name) if row.content is VolumeContent.DATA]
+    found = [row for row in rows.list_named(view, name) if row.content is content]
     if not found:
         return None
     row = max(found, key=lambda row: (not rows.is_superseded(row), row.used_at))

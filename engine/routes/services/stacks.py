@@ -48,7 +48,7 @@ from proto.deployments.projects import WireStoredProject
 from proto.deployments.stacks import DEPLOYMENT_BYTES_MAX, check_stack_name
 from proto.errors import InvalidError
 from proto.ids import NodeID
-from proto.objects import ServiceSpec, StackRevision, TrashedVolume
+from proto.objects import LocalVolume, ServiceSpec, StackRevision, TrashedVolume
 from proto.parsing.names import NAMESPACE_LABEL
 from proto.text import printable, whole_number
 
@@ -265,19 +265,21 @@ async def inspect(request: web.Request) -> web.StreamResponse:
 async def _inspect_project(request: web.Request) -> web.StreamResponse:
     stacks = backend_of(request).control().stacks
     found = stacks.inspect_project(_name(request))
-    remembered = {mount.volume for mount in found.mounts if mount.volume}
-    # A volume may just have come back from the trash.
-    trashed = (row.name for row in backend_of(request).control().view().table(TrashedVolume))
-    returning = {name for name in trashed if name.startswith(f"{_name(request)}_")}
-    if names := (remembered if found.meaning else set(found.volumes)) | returning:
+    # A volume may just have come back from the trash, or have got its first data.
+    view, stack = backend_of(request).control().view(), _name(request)
+    names = {mount.volume for mount in found.mounts if mount.volume}
+    names.update(r.name for r in view.table(TrashedVolume) if r.name.startswith(f"{stack}_"))
+    if not found.meaning:
+        names.update(r.name for r in view.table(LocalVolume) if r.name.startswith(f"{stack}_"))
+    if names:
         from engine.nodes.resources.copies import describe_copies
         from engine.nodes.resources.inventory import refresh_names
 
         # Whoever starts again has just removed them, and expects the data folders to be uploaded.
         await refresh_names(request, names)
         found = stacks.inspect_project(_name(request))
-        copies = await describe_copies(request, _name(request), set(found.volumes))
-        found = msgspec.structs.replace(found, copies=copies)
+        copies, unwritten = await describe_copies(request, _name(request), set(found.volumes))
+        found = msgspec.structs.replace(found, copies=copies, unwritten=unwritten)
     return json_response(found)
 
 

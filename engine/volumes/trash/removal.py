@@ -25,8 +25,10 @@ from engine.http.requests import (
 from engine.listing.filters import Filters, select_volumes
 from engine.listing.journal import JOURNAL
 from engine.listing.reports import Removed
+from proto.deployments.projects import is_folder_volume
 from proto.errors import InUseError
 from proto.objects import RemovalReason
+from proto.parsing.names import NAMESPACE_LABEL
 from proto.volumes.trash import TrashEntry, create_short_error
 from proto.volumes.trashwire import WireRemoval
 from worker.copying.volumes import find_volume
@@ -115,7 +117,7 @@ def _refuse_used(request: web.Request, name: str) -> None:
 async def prune_volumes(
     request: web.Request, filters: Filters, tell: Removed, *, takes_all: bool
 ) -> Json:
-    """Remove the volumes that neither a container nor a service uses, and return the report."""
+    """Remove the volumes that no container, service or project uses, and return the report."""
     backend, is_purged = volume_backend_of(request), flag(request, "purge")
     chosen, unconfirmed = await _choose_unused(request, filters, takes_all=takes_all)
     for volume in chosen if is_purged else ():
@@ -161,6 +163,7 @@ async def _choose_unused(
         for volume in select_volumes(backend.volumes.all(), others, {})
         if (takes_all or is_anonymous(volume)) and volume.name not in in_use
         if volume.is_local and not volume.options
+        if not is_folder_volume(volume.labels.get(NAMESPACE_LABEL, ""), volume.name)
         if rights.allows("volume.prune", volume.collection)
     ]
     named = {volume.name for volume in unused if not is_anonymous(volume)}

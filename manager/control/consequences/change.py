@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
 from typing import TYPE_CHECKING, NamedTuple
 
 from manager.store import View
-from proto.objects import Service
+from proto.objects import ProjectMount, Service
 from proto.services.consequences import Consent, Consequence
 
 if TYPE_CHECKING:
@@ -26,7 +26,7 @@ class Change(NamedTuple):
     Attributes:
         pairs: the service of the request, or all services of its stack, also unchanged ones.
         deployment: None for a request that names one service.
-        left_places: a message for each volume or path of a project that is no longer mounted.
+        folders: the table of a project's paths before a deployment.
         found: the harm of the nodes that a project's absolute paths are given.
     """
 
@@ -36,7 +36,7 @@ class Change(NamedTuple):
     consent: Consent = Consent()
     deployment: Deployment | None = None
     is_rollback: bool = False
-    left_places: Mapping[str, str] = {}
+    folders: tuple[ProjectMount, ...] = ()
     found: tuple[Consequence, ...] = ()
 
     def list_changed(self) -> Iterator[tuple[Service | None, Service]]:

@@ -63,10 +63,18 @@ def find_consequences(change: Change) -> Findings:
         *values.find_empty_passwords(change),
     ]
     services = (service for pair in change.pairs for service in pair if service is not None)
-    if not any(s.spec.task.container.mounts or _has_more(change, s) for s in services):
+    has_mounts = any(s.spec.task.container.mounts or _has_more(change, s) for s in services)
+    if not (has_mounts or change.folders):
         return Findings(tuple(dict.fromkeys(found)))
     # A service without data loads none of these.
-    from manager.control.consequences import constraints, mounts, passwords, spread, writers  # noqa: PLC0415
+    from manager.control.consequences import (  # noqa: PLC0415
+        constraints,
+        folders,
+        mounts,
+        passwords,
+        spread,
+        writers,
+    )
 
     plans = [constraints.plan_homes(change, old, new) for old, new in change.list_changed()]
     found += (
@@ -74,6 +82,7 @@ def find_consequences(change: Change) -> Findings:
         *constraints.find_renamed_away(change),
         *constraints.find_stopped_tasks(change),
         *mounts.find_dropped_mounts(change),
+        *folders.find_left_folders(change),
         *mounts.find_abandoned_folders(change),
         *mounts.find_anonymous_data(change),
         *spread.find_lost_spread(change),

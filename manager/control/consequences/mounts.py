@@ -20,7 +20,7 @@ from proto.deployments.projects import is_folder_volume
 from proto.objects import Mount, ReplicatedMode, Service, ServiceSpec, VolumeContent
 from proto.parsing.names import NAMESPACE_LABEL, clean_target
 from proto.services.consequences import Consequence, Grade, Harm
-from proto.volumes.copies import is_copy
+from proto.volumes.copies import name_place
 from proto.volumes.databases import is_database_mount
 from scheduler import volumes_on_nodes
 
@@ -44,7 +44,7 @@ def has_data(view: View, service: Service, mount: Mount) -> bool:
 
 def find_dropped_mounts(change: Change) -> Iterator[Consequence]:
     """Yield the volumes and paths with data that no service of the change mounts any more."""
-    deployment, told = change.deployment, change.left_places
+    deployment, folders = change.deployment, {name_place(row.place) for row in change.folders}
     mounted = {m.source for row in change.list_remaining() for m in row.spec.task.container.mounts}
     deployed: dict[str, ServiceSpec] | None = None
     for old, new in change.list_updated():
@@ -56,43 +56,17 @@ def find_dropped_mounts(change: Change) -> Iterator[Consequence]:
             is_kept = mount.keeps_writes and mount.source not in {"", *mounted}
             if not is_kept or not is_mount_bound(mount) or get_origin(mount):
                 continue
-            if not has_data(change.before, old, mount):
-                continue
-            if mount.source in told:
-                yield from _find_renamed_folder(change, mount, new)
+            if name_place(mount.source) in folders or not has_data(change.before, old, mount):
                 continue
             deployed = _read_deployed(change) if deployed is None else deployed
             noun = "volume" if mount.type == "volume" else "the node's path"
             text = f"service {name}: the data at {mount.target} stays in {noun} {mount.source}"
-            if is_copy(mount):
-                text += ", since the path is no longer mounted for writing as it was"
-                is_covered = ARCHIVES_LABEL in new.spec.task.container.labels and any(
-                    archive.target == mount.target
-                    for archive in parse_archives(new.spec.task.container.labels)
-                )
-                grade = Grade.REFUSAL if is_covered else Grade.QUESTION
-                yield Consequence(Harm.LEAVE_DATA, grade, text, name)
-            elif name in deployed and _is_by_hand(change.before, old, deployed[name], mount):
+            if name in deployed and _is_by_hand(change.before, old, deployed[name], mount):
                 text += ", which was mounted by hand and is not in the file: add it there"
                 yield Consequence(Harm.LEAVE_DATA, Grade.REFUSAL, text, name)
             elif mount.type == "volume" or is_database_mount(container, mount):
                 text += ", which it no longer mounts"
                 yield Consequence(Harm.LEAVE_DATA, Grade.QUESTION, text, name)
-    yield from (Consequence(Harm.LEAVE_DATA, Grade.QUESTION, text) for text in told.values())
-
-
-def _find_renamed_folder(change: Change, mount: Mount, new: Service) -> Iterator[Consequence]:
-    """Yield the harm of another folder at a data folder's path, whose volume the laptop fills."""
-    project = None if change.deployment is None or change.is_rollback else change.deployment.project
-    folders = {row.place: row.source for row in (project.mounts if project else ()) if row.place}
-    for other in new.spec.task.container.mounts if mount.type == "volume" else ():
-        if other.target == mount.target and other.source in folders and not is_copy(mount):
-            text = (
-                f"service {new.spec.name} would get a new volume at {mount.target}, filled from "
-                f"{folders[other.source]}: if that folder was renamed, keep the data by mounting "
-                f"a volume with `name: {mount.source}` there"
-            )
-            yield Consequence(Harm.LEAVE_DATA, Grade.REFUSAL, text, new.spec.name)
 
 
 def _is_by_hand(view: View, service: Service, deployed: ServiceSpec, mount: Mount) -> bool:

@@ -18,14 +18,15 @@ from manager.control.admission import (
 from manager.control.consequences.change import Change, Pair
 from manager.control.consequences.check import admit_change
 from manager.control.deployments.drift import history_of, was_reverted
-from manager.control.deployments.request import Deployment, Steps, check_deployment
+from manager.control.deployments.request import Deployment, Steps, check_deployment, refuse
 from manager.control.networks import NetworkControl
 from manager.control.stacks import defaults
 from manager.control.stacks.apply import apply_deployment, service_named
 from manager.control.stacks.projects import (
     describe_project,
     find_project,
-    list_left_places,
+    find_split_services,
+    read_table,
     remove_unused_parts,
 )
 from manager.control.stacks.revisions import (
@@ -300,6 +301,8 @@ def _deploy(
     deployment = replace(deployment, consent=take_consent(tx, deployment))
     old = state_of(view, stack)
     applied = apply_deployment(tx, deployment, checks, rng, review)
+    if deployment.project is not None and not deployment.restores:
+        refuse(stack, list(find_split_services(view, tx, stack)))
     homes = applied.together
     findings, obstacles = admit_change(
         tx,
@@ -358,9 +361,10 @@ def _describe_change(before: View, after: View, deployment: Deployment) -> Chang
         for view in (before, after)
     )
     pairs = tuple(Pair(old.get(name), new.get(name)) for name in sorted(old | new))
-    left = list_left_places(find_project(before, deployment.stack), deployment)
+    is_project = deployment.project or find_project(before, deployment.stack)
+    table = read_table(before, deployment.stack) if is_project else ()
     return Change(
-        before, after, pairs, deployment.consent, deployment, bool(deployment.restores), left
+        before, after, pairs, deployment.consent, deployment, bool(deployment.restores), table
     )
 
 

@@ -1,20 +1,29 @@
-"""Keeps a stack's meaning, its project and the choices about its mounts. Pure."""
+"""Keeps a stack's meaning, its project and the table of its paths. Pure."""
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator, Sequence
 from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from manager.access.caller import rights_in
+from manager.access.caller import caller_of, rights_in
 from manager.control.deployments.request import Deployment
 from manager.control.files.control import delete_file, list_file_users
 from manager.store import Transaction, View
+from manager.store.stacks.folders import (
+    NO_DATA,
+    add_uses,
+    can_return,
+    holds_data,
+    list_restorable,
+    select_mounted,
+)
 from manager.store.stacks.revisions import revisions_of
 from manager.store.stacks.state import decode_state
 from manager.store.volumes.missing import is_awaited
 from manager.store.volumes.replicated.rows import find_volume
+from manager.store.volumes.resolve import ServiceVolumes
 from manager.store.volumes.rows import belongs_to, expand_for_slot, list_bindings, list_named
 from proto.deployments.projects import (
     FILES,
@@ -24,21 +33,25 @@ from proto.deployments.projects import (
     VOLUME,
     WireMount,
     WireStoredProject,
+    contains_path,
+    is_folder_volume,
     is_same_project,
 )
+from proto.levels import FEATURE_LEVEL
 from proto.objects import (
+    LeftProject,
     LocalVolume,
     ProjectMount,
     ReplicatedVolume,
     Service,
     StackProject,
     VolumeContent,
+    WaitKind,
     ownership_of,
 )
 from proto.states import TaskState
 from proto.volumes.anonymous import ORIGIN_LABEL
-
-_NO_DATA = frozenset({VolumeContent.EMPTY, VolumeContent.MISSING})
+from proto.volumes.copies import find_family, is_copy, name_place
 
 
 class Verdict(NamedTuple):
@@ -56,12 +69,47 @@ def find_project(view: View, stack: str) -> StackProject | None:
     return revisions[0].project if revisions else None
 
 
+def read_table(view: View, stack: str) -> tuple[ProjectMount, ...]:
+    """Return the rows of a stack's paths, or those that its predecessor has left."""
+    project = next((row.project for row in revisions_of(view, stack) if row.project), None)
+    if project is None:
+        rights, caller = rights_in(view), caller_of(view)
+        own = (caller and caller.requested) or rights.default_collection
+        left = view.table(LeftProject).find("stack", stack)
+        known = [row for row in left if rights.knows("stack", row.collection)]
+        known.sort(key=lambda row: (row.collection == own, row.updated_at, row.id))
+        mounts = known[-1].mounts if known else ()
+    else:
+        mounts = project.mounts
+    specs = [service.spec for service in view.services.find("stack", stack)]
+    return tuple(add_uses(mount, specs) for mount in mounts)
+
+
+def _list_relevant(view: View, stack: str, restorable: Collection[str]) -> list[ProjectMount]:
+    """Leave out the choices that have neither data nor a service."""
+    table, names = (
+        read_table(view, stack),
+        {s.spec.name for s in view.services.find("stack", stack)},
+    )
+    if find_project(view, stack) is None and (names or not can_return(view, table, restorable)):
+        return []
+    used = {name_place(row.place) for row in table if row.uses and row.place}
+    return [
+        row
+        for row in table
+        if row.is_used
+        or name_place(row.place) in used
+        or not names.isdisjoint(service for service, _ in row.uses)
+        or can_return(view, [row], restorable if row.kind == FILES else ())
+    ]
+
+
 def describe_project(view: View, stack: str) -> WireStoredProject:
     """Return what a client needs to choose between files and volumes."""
     project, services = find_project(view, stack), list(view.services.find("stack", stack))
     rights = rights_in(view)
     volumes: list[LocalVolume | ReplicatedVolume] = [
-        *(row for row in view.table(LocalVolume) if row.content not in _NO_DATA),
+        *(row for row in view.table(LocalVolume) if row.content not in NO_DATA),
         *view.table(ReplicatedVolume),
     ]
     names = {
@@ -69,18 +117,37 @@ def describe_project(view: View, stack: str) -> WireStoredProject:
         for row in volumes
         if row.name.startswith(f"{stack}_") and rights.knows("volume", row.collection)
     }
-    remembered = [m.place for m in project.mounts if m.kind == VOLUME] if project else []
+    restorable = list_restorable(view)
+    table = _list_relevant(view, stack, restorable)
+    # A new stack fills the volumes that its predecessor has left empty.
+    removed = (
+        row.place
+        for row in table
+        if row.kind == VOLUME
+        and not (_exists(view, row.place) if project else holds_data(view, row))
+    )
+    specs = (service.spec.task.container for service in services)
+    copies = {find_family(m.source): m.source for spec in specs for m in spec.mounts if is_copy(m)}
     return WireStoredProject(
         feature_level=view.feature_level,
         meaning="compose" if project else "stack" if services else "",
         origin=project.origin if project else "",
-        mounts=[_describe_mount(view, mount) for mount in project.mounts] if project else [],
+        mounts=[_describe_mount(view, row) for row in table],
         volumes=sorted(names),
         binds={row.spec.name: found for row in services if (found := _list_binds(view, row))},
         read_only_mounts=[
             m.source for m in (project.mounts if project else ()) if not m.follows_mode
         ],
-        removed_volumes=sorted({name for name in remembered if not _exists(view, name)}),
+        removed_volumes=sorted(set(removed)),
+        restorable=sorted(
+            {find_family(row.place) for row in table if name_place(row.place) in restorable} - {""}
+        ),
+        mounted=copies,
+        uses={
+            row.source: [(name.removeprefix(f"{stack}_"), target) for name, target in row.uses]
+            for row in table
+        },
+        services=sorted(row.spec.name.removeprefix(f"{stack}_") for row in services),
     )
 
 
@@ -129,7 +196,14 @@ def judge_project(view: View, deployment: Deployment) -> Verdict:
     if question and not deployment.is_confirmed:
         problems.append(f"{question}: confirm the change, or choose another name")
     wanted = _mark_modes(stored or StackProject(), wanted)
-    return Verdict(_merge(stored or StackProject(), wanted), question, tuple(problems))
+    table = read_table(view, deployment.stack)
+    deployed = select_mounted(wanted.mounts, [row.spec for row in deployment.services])
+    mounts = _merge(table, deployed, deployment, view)
+    problems += dict.fromkeys(_find_outdated_services(view, deployment, table, mounts))
+    if view.feature_level != FEATURE_LEVEL:
+        mounts = tuple(replace(row, uses=()) for row in mounts)
+    origin = wanted.origin or (stored.origin if stored else "")
+    return Verdict(StackProject(origin, mounts), question, tuple(problems))
 
 
 def _mark_modes(stored: StackProject, wanted: StackProject) -> StackProject:
@@ -142,11 +216,69 @@ def _mark_modes(stored: StackProject, wanted: StackProject) -> StackProject:
     return replace(wanted, mounts=tuple(mounts))
 
 
-def _merge(stored: StackProject, wanted: StackProject) -> StackProject:
-    """Remember the choices for paths that are not mounted now, as those of another profile."""
-    sources = {mount.source for mount in wanted.mounts}
-    idle = (replace(m, is_used=False, parts=()) for m in stored.mounts if m.source not in sources)
-    return StackProject(wanted.origin or stored.origin, (*wanted.mounts, *idle)[:MOUNTS_MAX])
+def _merge(
+    table: Sequence[ProjectMount], deployed: list[ProjectMount], deployment: Deployment, view: View
+) -> tuple[ProjectMount, ...]:
+    """Keep the rows and the uses of the services that a deployment leaves alone, and idle rows."""
+    names = {row.spec.name for row in view.services.find("stack", deployment.stack)}
+    changed = {*(row.spec.name for row in deployment.services), *filter(deployment.removes, names)}
+
+    def identify(row: ProjectMount) -> tuple[str, str]:
+        return (name_place(row.place), row.subpath) if row.place else ("", row.source)
+
+    others = {identify(row): tuple(u for u in row.uses if u[0] not in changed) for row in table}
+    mounts = [
+        replace(row, is_used=True, uses=tuple(sorted({*row.uses, *others.get(identify(row), ())})))
+        for row in deployed
+    ]
+    # A renamed folder has taken its place along.
+    sources, places = {row.source for row in mounts}, set(map(identify, mounts))
+    for row in sorted(table, key=lambda row: not row.place):
+        if row.source not in sources and identify(row) not in places:
+            uses = others[identify(row)]
+            is_used = row.is_used and any(service in names for service, _ in uses)
+            mounts.append(replace(row, is_used=is_used, parts=row.parts * is_used, uses=uses))
+    return tuple(mounts[: 2 * MOUNTS_MAX])
+
+
+def _find_outdated_services(
+    view: View,
+    deployment: Deployment,
+    table: Sequence[ProjectMount],
+    mounts: Sequence[ProjectMount],
+) -> Iterator[str]:
+    """Yield the services that a deployment leaves alone, and that would miss one of its volumes."""
+    deployed = {row.spec.name for row in deployment.services}
+    names = {row.spec.name for row in view.services.find("stack", deployment.stack)}
+    for name in sorted(name for name in names - deployed if not deployment.removes(name)):
+        own = [row for row in table if any(use[0] == name for use in row.uses)]
+        places = {"", *(name_place(row.place) for row in own)}
+        for new in (row for row in mounts if any(use[0] in deployed for use in row.uses)):
+            was_there = any(
+                name_place(row.place) == name_place(new.place) and row.uses for row in table
+            )
+            for row in () if was_there or name_place(new.place) in places else own:
+                if contains_path(row.source, new.source) or (
+                    not row.place and contains_path(new.source, row.source)
+                ):
+                    yield (
+                        f"service {name} mounts {row.source}, and would not see what tasks write "
+                        f"to {new.source}: deploy it too, with its profile or file, or remove it"
+                    )
+
+
+def find_split_services(before: View, after: View, stack: str) -> Iterator[str]:
+    """Yield the services whose new mounts are on several nodes, so that no task could start."""
+    for service in sorted(after.services.find("stack", stack), key=lambda row: row.spec.name):
+        former = before.services.get(service.id)
+        had = {name_place(m.source) for m in former.spec.task.container.mounts} if former else set()
+        names = {mount.source for mount in service.spec.task.container.mounts}
+        new = (name for name in names if name_place(name) not in had)
+        if len(names) > 1 and any(is_folder_volume(stack, name) for name in new):
+            volumes = ServiceVolumes(after, service)
+            for wait in (volumes.resolve(slot).wait for slot in volumes.slots[:1]):
+                if wait is not None and wait.kind is WaitKind.VOLUMES_APART:
+                    yield f"service {service.spec.name}: its tasks would be {wait.reason}"
 
 
 def _find_question(view: View, stored: StackProject | None, deployment: Deployment) -> str:
@@ -179,7 +311,7 @@ def _find_left_data(view: View, deployment: Deployment) -> Iterator[str]:
         if name not in wanted and not deployment.removes(name):
             continue
         empty = {row.name for row, _ in list_bindings(view, service)} - {
-            row.name for row, _ in list_bindings(view, service) if row.content not in _NO_DATA
+            row.name for row, _ in list_bindings(view, service) if row.content not in NO_DATA
         }
         binds = _list_binds(view, service)
         for mount in service.spec.task.container.mounts:
@@ -193,18 +325,6 @@ def _find_left_data(view: View, deployment: Deployment) -> Iterator[str]:
                 )
 
 
-def list_left_places(stored: StackProject | None, deployment: Deployment) -> dict[str, str]:
-    """Return a message for each volume or path of a project that a deployment does not mount."""
-    places = _list_places(deployment) if stored else set()
-    return {
-        mount.place: f"the data of {mount.source} stays in {noun} {mount.place}, which this "
-        "deployment does not mount"
-        for mount in (stored.mounts if stored else ())
-        if mount.is_used and mount.kind != FILES and mount.place not in {"", *places}
-        for noun in ["volume" if mount.kind == VOLUME else "the node's path"]
-    }
-
-
 def find_stranded_volumes(view: View, stack: str) -> Iterator[str]:
     """Yield the data that a new stack would miss, as its predecessor had another collection."""
     rights = rights_in(view)
@@ -212,7 +332,7 @@ def find_stranded_volumes(view: View, stack: str) -> Iterator[str]:
         ownership = ownership_of(service.spec.task)
         for mount in service.spec.task.container.mounts:
             name = expand_for_slot(mount.source, service.spec, service.id, 1)
-            rows = [row for row in list_named(view, name) if row.content not in _NO_DATA]
+            rows = [row for row in list_named(view, name) if row.content not in NO_DATA]
             shown = [row for row in rows if rights.knows("volume", row.collection)]
             is_own = name.startswith(f"{stack}_")
             if is_own and shown and not any(belongs_to(row, ownership) for row in rows):

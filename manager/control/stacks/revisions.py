@@ -22,7 +22,7 @@ from manager.control.files.contents import content_of, prune_contents
 from manager.control.files.control import KINDS
 from manager.control.specs.registry_auth import AuthSource
 from manager.store import Transaction, View
-from manager.store.stacks.revisions import revisions_of
+from manager.store.stacks.revisions import delete_revisions, revisions_of
 from manager.store.stacks.state import (
     ObjectChange,
     StackState,
@@ -93,8 +93,7 @@ def record(
     newest = next(iter(revisions_of(tx, stack)), None)
     if after == StackState():
         # Nothing is left, so the stack is gone as after `stack rm`.
-        for revision in revisions_of(tx, stack):
-            tx.delete(StackRevision, revision.id)
+        delete_revisions(tx, stack)
         return 0
     project = deployment.project
     is_same = newest is not None and (newest.project is None) == (project is None)

@@ -35,5 +35,15 @@ def forget_removed_stack(tx: Transaction, labels: Mapping[str, str]) -> None:
         stop_if_removed(tx, stack)
     if stack and not has_objects(tx, stack):
         forget_deployments(tx, stack)
-        for revision in revisions_of(tx, stack):
-            tx.delete(StackRevision, revision.id)
+        delete_revisions(tx, stack)
+
+
+def delete_revisions(tx: Transaction, stack: str) -> None:
+    """Delete the revisions of a stack that is gone. The table of its project's paths stays."""
+    revisions = revisions_of(tx, stack)
+    if any(revision.project for revision in revisions):
+        from manager.store.stacks.folders import keep_table  # noqa: PLC0415 -- only for projects
+
+        keep_table(tx, revisions)
+    for revision in revisions:
+        tx.delete(StackRevision, revision.id)

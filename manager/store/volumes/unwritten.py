@@ -10,7 +10,15 @@ from manager.store.tables import View
 from manager.store.tasks.spec_versions import amend_in_place
 from manager.store.transaction import Transaction
 from manager.store.volumes import anonymous, missing, rows
-from proto.objects import ContainerSpec, LocalVolume, Mount, Service, ServiceSpec, VolumeContent
+from proto.objects import (
+    ContainerSpec,
+    LocalVolume,
+    Mount,
+    Service,
+    ServiceSpec,
+    VolumeContent,
+    ownership_of,
+)
 from proto.parsing.names import NAMESPACE_LABEL
 from proto.services.choices import KEEP_VOLUMES
 from proto.volumes.anonymous import INHERITED, SHARED, parse_adoptions
@@ -77,14 +85,42 @@ def find_written(view: View, stack: str, name: str, own: ServiceSpec | None = No
         for mount in spec.task.container.mounts
         if is_copy(mount) and find_family(mount.source) == family
     ]
-    if mounts:
-        return next((mount.source for mount in mounts if not mount.is_unwritten), "")
-    left = [
-        row
-        for row in view.table(LocalVolume)
-        if row.name.startswith(family) and find_family(row.name) == family and _has_data(view, row)
-    ]
+    if written := next((mount.source for mount in mounts if not mount.is_unwritten), ""):
+        return written
+    left = list_written(view, family)
+    if mounts:  # One that came back from the trash, or got data as its task stopped.
+        owners = [ownership_of(row.spec.task) for row in peers]
+        left = [
+            row
+            for row in left
+            if row.content is VolumeContent.DATA and row.node_id in view.nodes
+            if any(rows.belongs_to(row, owner) for owner in owners)
+        ]
     return max(left, key=lambda row: (row.used_at, row.id)).name if left else ""
+
+
+def list_written(view: View, family: str) -> list[LocalVolume]:
+    """Return the copies of a path that have data, or whose data is awaited."""
+    table = view.table(LocalVolume)
+    names = (name for name in map(str, table.keys("name")) if name.startswith(family))
+    found = (
+        row for name in names if find_family(name) == family for row in table.find("name", name)
+    )
+    return [row for row in found if _has_data(view, row)]
+
+
+def find_mounted_copy(view: View, name: str, collection: str) -> str:
+    """Return the copy of the same path as `name` that services have now, or else `name`."""
+    family = find_family(name)
+    peers = view.services.find("stack", family.rpartition("_")[0]) if family else ()
+    found = {
+        mount.source
+        for service in peers
+        if ownership_of(service.spec.task).collection == collection
+        for mount in service.spec.task.container.mounts
+        if is_copy(mount) and find_family(mount.source) == family
+    }
+    return name if name in found else min(found, default=name)
 
 
 def _may_lack_data(container: ContainerSpec, mount: Mount) -> bool:

@@ -183,7 +183,9 @@ def test_down_keeps_data_and_with_volumes_starts_afresh(cluster, tmp_path):
     blog.up()
     assert blog.sh("web", look).split() == folders.split()
 
-    blog("down", "-vy")
+    assert "which only --reset-folders removes" in blog("down", "-vy")
+    assert len(blog("volume", "trash", "ls", "-q").split()) == 2
+    blog("down", "--reset-folders", "-y")
     assert len(blog("volume", "trash", "ls", "-q").split()) == 4
     blog.up()
     assert blog.sh("web", f"{look}; cat /data/seed /site/seed") == "outer\ncommon\ndatasite"
@@ -198,7 +200,7 @@ def test_plan_knows_a_volume_that_has_just_left_the_trash(cluster, tmp_path):
     wiki = _Folder(cluster, tmp_path / "returned", {"web": {"volumes": ["./data:/data"]}})
     name = re.search(r"new volume (\S+), empty", wiki("up", "--resolve-image=never"))[1]
     wiki.sh("web", "echo kept > /data/row")
-    wiki("down", "-vy")
+    wiki("down", "--reset-folders", "-y")
     assert "new volume" in wiki("up", "--dry-run", "--resolve-image=never", code=2)
     wiki("volume", "trash", "restore", name)
     assert "new volume" not in wiki("up", "--resolve-image=never")

@@ -87,8 +87,8 @@ def test_edits_arrive_and_never_overwrite_data(cluster, tmp_path):
     assert project.run(look).split()[0] == "3taskupz"
 
     project.services["web"]["volumes"][0] += ":ro"
-    refusal = project.up(check=False)
-    assert "leave-data" in refusal
+    project.up(**{"x-mounts": {"./site/options": "keep"}})
+    assert project.run(look).split()[0] == "3taskupz"
     project.services["web"]["volumes"][0] = "./site:/site"
     cluster.swarm("m1", "stack", "rm", "--detach=false", "life")
     assert "have changed ./site/options" in project.up(check=False)

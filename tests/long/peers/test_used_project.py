@@ -1,7 +1,8 @@
 """Moves projects with real programs, which have been in use under Docker Compose, to three nodes.
 
-Each is then used again, edited, rebooted and rolled back. Its twin stays under Compose and goes
-through the same steps. A repository has no data, so from git the first use is on the cluster too.
+Each is then used again, edited, rebooted and rolled back, and may get other mounts. Its twin stays
+under Compose and goes through the same steps.
+A repository has no data, so from git the first use is on the cluster too.
 """
 
 import subprocess
@@ -86,6 +87,15 @@ class Copy:
         self.use("fourth")
         self.roll_back()
         self.report("rolled back")
+        services = dict(self.project["services"])
+        for step, change in self.project.get("changes", {}).items():
+            if change.get("down"):
+                self.clean_up()
+            services |= change["services"]
+            write_files(self.folder, {"compose.yaml": yaml.dump({"services": services})})
+            self.deploy()
+            self.execute(f"WORD={step}\n{change.get('use', self.project['use'])}")
+            self.reports[step] = self.execute(change["probe"])
 
 
 class Twin(Copy):
@@ -112,6 +122,10 @@ class Twin(Copy):
         """Undo the edit by hand."""
         name, old, new = self.project["edit"]
         self.replace_text(name, new, old)
+
+    def clean_up(self):
+        """Remove it with its volumes."""
+        self._docker.compose(self.name, "down", "-v")
 
     def prepare(self):
         """Use it, and stop it."""
@@ -163,6 +177,13 @@ class Moved(Copy):
         """Return to the revision before the edit."""
         run(*self.client, "stack", "rollback", "--wait", self.stack)
 
+    def clean_up(self):
+        """Remove it with its volumes, and prune what is left of them."""
+        run(*self._admin, "down", "-v", "--yes", "-p", self.stack)
+        label = f"--filter=label=com.docker.stack.namespace={self.stack}"
+        for node in NODES:
+            self.cluster.swarm(node, "volume", "prune", "--all", "--force", label)
+
     def remove(self):
         """Free its ports."""
         self.cluster.swarm("m1", "stack", "rm", "--wait", self.stack, check=False)
@@ -194,6 +215,11 @@ class Followed(Moved):
         self.cluster.stack(*(("redeploy",) if self._is_followed else follow), self.stack)
         self._is_followed = True
         _eventually(self._is_rolled_out, within=READY_SECONDS_MAX, what=self.stack)
+
+    def clean_up(self):
+        """That also ends the deployments from git."""
+        super().clean_up()
+        self._is_followed = False
 
     def _is_rolled_out(self):
         time.sleep(1)

@@ -6,7 +6,7 @@ from types import SimpleNamespace
 import pytest
 from msgspec.structs import replace
 
-from cli.commands.backups.progress import JobFollower
+from cli.commands.backupjobs import JobFollower
 from manager.backups import jobs, placement, requests, waits
 from manager.backups.targets.requestfilter import Access
 from manager.controllers.backups import orders

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from cli.commands.containers.copy import unpack as unpack_archive
+from cli.commands.project.copy import unpack as unpack_archive
 from cli.errors import CommandError
 from cli.plans.copying import CopiedEntries, CopyPlace, Kind, place_of, split_target
 

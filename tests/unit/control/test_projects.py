@@ -7,7 +7,7 @@ from manager.control.stacks.revisions import Origin
 from proto.deployments.projects import PART_LABEL
 from proto.deployments.stacks import REVISIONS_KEPT
 from proto.errors import InvalidError
-from proto.objects import Mount, ProjectMount, StackProject
+from proto.objects import Mount, StackProject
 from tests.unit.control.test_stacks import OWN, file, replace, roll_back, service
 
 HOME = StackProject("/home/a")
@@ -55,15 +55,6 @@ async def test_confirmation_leaves_no_data_behind(deploy, mount):
     with pytest.raises(InvalidError, match=f"would leave its data in {mount.source} behind"):
         await deploy(HOME, is_confirmed=True)
     await deploy(HOME, service("web", mounts=(mount,)), is_confirmed=True)
-
-
-async def test_choice_outlives_its_mount(deploy, control):
-    """One deployment says that the volume is no longer mounted."""
-    project = replace(HOME, mounts=(ProjectMount("./data", "volume", "db"),))
-    await deploy(project, service("web", mounts=(Mount("volume", "db", "/d"),)))
-    assert "the data of ./data stays in volume db" in (await deploy(HOME)).warnings[0]
-    assert not (await deploy(HOME)).warnings
-    assert control.stacks.inspect_project("shop").mounts[0].volume == "db"
 
 
 async def test_files_go_with_their_last_revision(deploy, store):

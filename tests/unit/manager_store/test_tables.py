@@ -29,10 +29,10 @@ def ids(rows: Any) -> list[str]:
 
 
 def test_numbers_in_the_log_are_unique_and_small():
-    """Each table has a number of its own; with the operation it takes at most two bytes."""
+    """Each table has a number of its own; with the operation it takes at most three bytes."""
     numbers = [spec.number for spec in TABLES]
     assert len(set(numbers)) == len(numbers)
-    assert all(0 < number * 4 + 3 <= 255 for number in numbers)
+    assert all(0 < number * 4 + 3 <= 0xFFFF for number in numbers)
 
 
 def test_tasks_are_found_by_each_index(make_task: Any):

@@ -134,7 +134,7 @@ def test_large_data_in_writable_files_gets_its_own_volume(tmp_path):
     assert [mount["target"] for mount in services["s0"]["volumes"]] == ["/x", "/x/uploads"]
     removed = replace(CURRENT, volumes=[first.uploads[0].volume])
     again = plan(tmp_path, "./site:/x", setup="rm site/uploads/b", stored=removed)
-    stored = replace(removed, mounts=first.mounts)
+    stored = replace(removed, meaning="compose", mounts=first.mounts)
     later = plan(tmp_path, "./site:/x", setup="rmdir site/uploads", stored=stored)
     assert again.manifest["services"] == later.manifest["services"] == services
     assert plan(tmp_path, "./site:/x", stored=removed).manifest["services"] == services
@@ -145,5 +145,5 @@ def test_files_that_fit_or_are_in_git_or_have_been_deployed_stay_files(tmp_path)
     small = plan(tmp_path, "./site:/x", setup=f"{SITE}; truncate -s 2M site/uploads/b")
     assert (small.problems, len(small.mounts)) == ([], 1)
     tracked = plan(tmp_path, "./site:/x", setup=LARGE, list_ignored=lambda _path: set())
-    grown = plan(tmp_path, "./site:/x", stored=replace(CURRENT, mounts=small.mounts))
+    grown = plan(tmp_path, "./site:/x", stored=test_project.remember(small))
     assert ["exceed" in found.problems[0] for found in (tracked, grown)] == [True, True]

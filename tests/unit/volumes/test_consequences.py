@@ -594,7 +594,7 @@ async def test_renamed_data_folder_is_refused_and_so_is_a_dropped_one(world):
     await world.fill("w1", "rows")
     renamed = service("db", "other", on="w1")
     harms, message = await refused(deploy(world, renamed, **project("other")))
-    assert (harms, "`name: rows`" in message) == ({Harm.LEAVE_DATA}, True)
+    assert (harms, "`x-mounts: {./other: ./rows}`" in message) == ({Harm.LEAVE_DATA}, True)
     await refused(deploy(world, service("db", on="w1"), is_dry_run=True, **project()))
     await deploy(world, service("db", "rows", on="w1"), is_dry_run=True, **project())
     await deploy(world, renamed, consent=accepting(Harm.LEAVE_DATA), **project("other"))

@@ -229,7 +229,8 @@ def describe_copy(path: str) -> CopyState:
                 with contextlib.suppress(FileNotFoundError, BlockingIOError):  # It is in use.
                     changed[name] = content.read_digest(name)
     files = {name: row.digest for name, row in manifest.files.items()}
-    return CopyState("", True, files, sorted(manifest.folders), changed, created)
+    kept = [name for name, row in manifest.files.items() if row.is_kept]
+    return CopyState("", True, files, sorted(manifest.folders), changed, created, kept)
 
 
 def _are_siblings(path: str, other: str) -> bool:

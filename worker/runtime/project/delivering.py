@@ -24,7 +24,7 @@ from proto.ids import SecretID
 from proto.monitoring.checks import some_of
 from proto.parsing.names import clean_target
 from proto.text import printable, quoted
-from proto.volumes.copies import FILE, FOLDER, check_path, digest_content
+from proto.volumes.copies import FILE, FOLDER, check_path, digest_content, lacks_kept_files
 from worker.files import kernel, tree
 from worker.runtime.api import ArchiveEntry, ContainerArchive, ContainerMount
 from worker.runtime.project import copies, merging, overwriting, owners
@@ -32,6 +32,7 @@ from worker.runtime.project.copies import INCOMING, Content
 from worker.runtime.project.manifest import Manifest
 from worker.runtime.project.merging import Change, Item, Merge
 from worker.runtime.project.owners import Writer
+from worker.runtime.project.seeding import create_subpath
 from worker.runtime.project.unpacking import Owner, create_entry, find_owner
 
 _Items = Mapping[str, Item]
@@ -51,17 +52,24 @@ def deliver_files(
     """
     items, prefix = _read_archive(archive), f"{clean_target(mount.target)}/"
     inner = {t.removeprefix(prefix) for t in map(clean_target, targets) if t.startswith(prefix)}
+    # A mount of a part of the copy brings all of its files, since it may be the only one.
+    part = mount.subpath.partition("/")[2]
+    inner = {part, *(f"{part}/{path}" for path in inner)} if part else inner
     with _open_copy(items, mount) as content:
         if content.find_status("") is None:
             reader = owner.uid if mount.read_only else None
             _fill(content, items, Manifest(mount_points=inner, reader=reader), owner, after_step)
-            return
-        delivery = _Delivery(content, items, after_step)
-        delivery.manifest.mount_points |= inner
-        if not mount.read_only:
-            owners.claim_files(content, delivery.manifest, items, owner)
-        # The runtime looks for its program at once.
-        delivery.apply(merging.plan_additions(delivery.manifest, items, content))
+        else:
+            delivery = _Delivery(content, items, after_step)
+            delivery.manifest.mount_points |= inner
+            if not mount.read_only:
+                owners.claim_files(content, delivery.manifest, items, owner)
+            # The runtime looks for its program at once.
+            delivery.apply(merging.plan_additions(delivery.manifest, items, content))
+        if part and (top := content.find_status("")):
+            is_writer = owner.uid and not mount.read_only
+            user = owner if is_writer else Owner(top.st_uid, top.st_gid)
+            create_subpath(content.volume, mount.subpath, user)
 
 
 def merge_files(
@@ -97,12 +105,16 @@ def merge_files(
         offered = {f"{place}.{secret}": version for secret, version in versions.items()}
         conflicts = merging.judge_edit(delivery.manifest, merge, offered, is_reader=mount.read_only)
         if conflicts:
-            paths = (posixpath.join(mount.target, path).rstrip("/") for path in conflicts)
+            top = mount.target if mount.subpath == content.top else ""
+            paths = (posixpath.join(top, path).rstrip("/") for path in conflicts)
             names = some_of([printable(path, 200) for path in paths])
             raise RuntimeFailedError(
                 f"both the project and a task have changed {names}, so the edit cannot arrive: "
                 "deploy again, which shows how to choose a version"
             )
+        files = delivery.manifest.files
+        if lacks_kept_files(files, [p for p in files if files[p].is_kept], items.__contains__):
+            copies.mark_written(content.volume)
         delivery.apply(merge)
         if writer is not None and not mount.read_only:
             owners.follow_user(content, merge.manifest, items, writer)
@@ -110,12 +122,13 @@ def merge_files(
 
 @contextlib.contextmanager
 def _open_copy(items: _Items, mount: ContainerMount) -> Iterator[Content]:
-    if mount.subpath != (FOLDER if next(iter(items.values())).is_folder else FILE):
+    top = mount.subpath.partition("/")[0]
+    if top != (FOLDER if next(iter(items.values())).is_folder else FILE):
         raise InvalidError(f"the files for {quoted(mount.target)} do not fit their mount")
     try:
         with copies.open_copy(mount.source) as volume:
             try:
-                yield Content(volume, mount.subpath)
+                yield Content(volume, top)
             finally:
                 overwriting.repair(volume)
                 tree.remove(INCOMING, dir_fd=volume)

@@ -44,7 +44,10 @@ def seed_volume(
             if not mount.read_only:
                 _claim_volume(volume, mount, owner)
             if mount.subpath:
-                _create_subpath(volume, mount, owner)
+                claim = encode_claim(os.fsencode(mount.subpath), has_group=True)
+                create_subpath(
+                    volume, mount.subpath, owner, partial(add_claims, mount, [claim], owner)
+                )
     except OSError as error:
         raise RuntimeFailedError(
             f"cannot prepare the volume at {quoted(mount.target)}: {error.strerror}"
@@ -108,12 +111,14 @@ def _open_folder(path: str | bytes, parent: int | None = None) -> Iterator[int]:
         os.close(folder)
 
 
-def _create_subpath(volume: int, mount: ContainerMount, owner: Owner) -> None:
-    subpath = mount.subpath
+def create_subpath(
+    volume: int, subpath: str, owner: Owner, before: Callable[[], None] = lambda: None
+) -> None:
+    """Create the folder that a mount names in its volume, unless something is there."""
     try:
         found = beneath.open_beneath(volume, subpath, os.O_PATH)
     except FileNotFoundError:
-        add_claims(mount, [encode_claim(os.fsencode(subpath), has_group=True)], owner)
+        before()
         names, create = os.fsencode(subpath).split(b"/"), partial(_create_folder, owner)
         found = beneath.make_directories(volume, names, create, beneath.stop_at)
     except OSError as error:

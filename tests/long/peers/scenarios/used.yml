@@ -6,6 +6,7 @@
 #   inside           the service in which the next two run
 #   use              shell commands that store the word in $WORD
 #   probe            shell commands that print the report, and fail until the project is ready
+#   changes          further steps by their names: `down` with volumes, other `services`, `use` and `probe`
 #   refused          why only an administrator can deploy it
 nginx:
   services:
@@ -175,3 +176,33 @@ slow:
   inside: api
   use: wget -qO- api && echo $WORD >> /state/words
   probe: wget -qO- api; cat /state/words
+folders:
+  services:
+    app: {image: "busybox:1", volumes: ["./site:/www", "./data/rows:/rows"]}
+  files:
+    site/index.html: "original\n"
+  edit: [site/index.html, original, edited]
+  inside: app
+  use: mkdir -p /www/uploads; echo $WORD >> /www/uploads/words; echo $WORD >> /rows/words
+  probe: wget -qO- app app/uploads/words; cat /rows/words
+  changes:
+    nested:
+      services:
+        files: {image: "busybox:1", volumes: ["./site/uploads:/www:ro"]}
+        backup: {image: "busybox:1", volumes: ["./data:/www:ro"]}
+      probe: wget -qO- app/uploads/words files/words backup/rows/words
+    widened:
+      down: true
+      services:
+        backup: {image: "busybox:1", volumes: [".:/www:ro"]}
+      probe: &all wget -qO- files/words backup/site/index.html backup/site/uploads/words backup/data/rows/words
+    read-only:
+      down: true
+      services:
+        app: {image: "busybox:1", volumes: ["./site:/www:ro", "./data/rows:/rows"]}
+      use: echo $WORD >> /rows/words
+      probe: *all
+    narrowed:
+      services:
+        app: {image: "busybox:1", volumes: ["./site/uploads:/www/uploads", "./data/rows:/rows"]}
+      probe: *all

@@ -22,7 +22,7 @@ class VolumeUser(Feature):
 
     def install(self):
         """Let commands ask for progress less often, which would take most of the CPU."""
-        return mock.patch("cli.commands.backups.progress._POLL_SECONDS_MIN", 0.9)
+        return mock.patch("cli.commands.backupjobs._POLL_SECONDS_MIN", 0.9)
 
     def perform(self, words):
         self.host, verb, *rest = words

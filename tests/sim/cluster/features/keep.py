@@ -79,7 +79,7 @@ class Keep(Member):
             self._kernels.install(),
             self._target.install(),
             mock.patch("worker.backups.restic.shutil", SimpleNamespace(which=str)),
-            mock.patch("cli.commands.backups.progress._POLL_SECONDS_MIN", 0.9),
+            mock.patch("cli.commands.backupjobs._POLL_SECONDS_MIN", 0.9),
         ):
             yield
 

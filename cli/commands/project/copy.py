@@ -14,7 +14,8 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import IO, Any, override
 
-from cli.commands.containers.targets import container_of
+from cli.commands.project.locating import FILE, NAME
+from cli.commands.project.targets import INDEX, find_container
 from cli.errors import CommandError, DaemonError
 from cli.parsing.flags import Flag, Flags
 from cli.plans.copying import CopiedEntries, CopyPlace, Kind, is_content, place_of, split_target
@@ -33,7 +34,7 @@ def _copy(console: Console, flags: Flags, arguments: list[str]) -> None:
         raise CommandError("copying between containers is not supported")
     if not source and not target:
         raise CommandError("must specify at least one container source")
-    files = _ContainerFiles(console, container_of(console, source or target))
+    files = _ContainerFiles(console, find_container(console, flags, source or target))
     try:
         if source:
             _copy_out(files, source_path, target_path, follows=flags.is_on(_FOLLOW))
@@ -192,7 +193,12 @@ def _upload(files: _ContainerFiles, source: str, place: CopyPlace) -> None:
 
 CP = Spec(
     _copy,
-    (Flag(_FOLLOW, "", "Always follow symbol link in SRC_PATH", "L"),),
+    (
+        FILE,
+        Flag(_FOLLOW, "", "Always follow symbol link in SRC_PATH", "L"),
+        INDEX,
+        NAME,
+    ),
     "[OPTIONS] SERVICE[.SLOT]|TASK|CONTAINER:SRC_PATH DEST_PATH|-\n"
     "        swarm cp [OPTIONS] SRC_PATH|- SERVICE[.SLOT]|TASK|CONTAINER:DEST_PATH",
     least=2,
