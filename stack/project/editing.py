@@ -58,7 +58,12 @@ def add_roles(entries: list[Entry], ignored: Collection[str], read: Read) -> lis
     """Mark the databases with the logs beside them, and the files that git ignores."""
     databases = {entry.name for entry in entries if _is_database(entry, read)}
     databases |= {name + ending for name in databases for ending in LOG_ENDINGS}
+    return _assign_roles(entries, databases, ignored)
 
+
+def _assign_roles(
+    entries: list[Entry], databases: Collection[str], ignored: Collection[str]
+) -> list[Entry]:
     def choose_role(path: str) -> str:
         return ONCE if path in databases else IGNORED if path in ignored else ""
 
@@ -120,6 +125,25 @@ def plan_edits(
         if not entry.is_folder or entry.name in sent or not copy.is_created(entry.name)
     )
     return edits._replace(entries=list(needed))
+
+
+def list_equivalents(
+    entries: list[Entry], edits: Edits, ignored: Collection[str], state: CopyState
+) -> list[list[Entry]]:
+    """Return the archives that tasks can keep instead of `edits`, as only their databases differ.
+
+    They are that of a first copy, and the two of release 0.4, which has told databases by name.
+    """
+    databases = {entry.name for entry in entries if entry.role == ONCE}
+    if edits.replaced or not databases.issuperset(edits.kept):
+        return []
+    names = {entry.name for entry in entries if guessing.is_database_file(entry.name)}
+    names |= {name + ending for name in names for ending in LOG_ENDINGS}
+    by_name = _assign_roles(entries, names, ignored)
+    found = [entries, by_name]
+    if names.isdisjoint(state.files) and {*state.created} >= names & {e.name for e in entries}:
+        found.append([entry for entry in by_name if entry.role != ONCE])
+    return [other for i, other in enumerate(found) if other not in (edits.entries, *found[:i])]
 
 
 class _Copy:

@@ -13,7 +13,7 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from proto.containers.archives import ONCE
-from proto.deployments.projects import FILES, VOLUME, WireMount, WireStoredProject
+from proto.deployments.projects import FILES, VOLUME, CopyState, WireMount, WireStoredProject
 from proto.errors import InvalidError
 from proto.levels import PREVIOUS_LEVEL
 from proto.monitoring.checks import some_of
@@ -220,16 +220,14 @@ class FilePlanner:
         self._keep_absent_keys(source)
         entries = editing.add_roles(entries, ignored or (), read)
         databases = {entry.name for entry in entries if entry.role == ONCE}
+        edits = editing.Edits(entries, [], [], [])
         if state and state.is_known:
             edits = editing.plan_edits(entries, ignored, state, source.settled, read)
             self._check_edits(source, edits)
-            # Leaving out the databases would replace the tasks of an unchanged project.
-            plain = [entry for entry in entries if entry.name not in databases]
-            if not (
-                databases and edits.entries == plain and self._is_deployed(source, mount, entries)
-            ):
-                entries = edits.entries
-        _check_logs(entry for entry in entries if entry.name in databases)
+        _check_logs(entry for entry in edits.entries if entry.name in databases)
+        others = editing.list_equivalents(entries, edits, ignored or (), state or CopyState())
+        deployed = (other for other in others if self._is_deployed(source, mount, other))
+        entries = next(deployed, edits.entries) if mount.volume else edits.entries
         parts = self._pack(source, entries) if entries else []
         name = name_copy(family, b"".join(self._packing.contents[part] for part in parts))
         note = f"writable files ({measure_entries(entries)})"

@@ -12,6 +12,7 @@ from proto.containers.archives import WRITABLE_LABEL
 from proto.deployments.projects import CopyState, WireStoredProject
 from proto.volumes.copies import digest_content, find_family, list_ancestors
 from stack.loading.manifest import LoadSettings, load
+from stack.project import editing
 from stack.project.archive import Entry
 from stack.project.editing import add_roles, plan_edits
 from stack.project.planning import plan_project
@@ -133,6 +134,23 @@ def test_an_unchanged_project_with_a_database_restarts_nothing(tmp_path):
     assert plan(tmp_path, "./site:/x", stored=stored).manifest == first.manifest
     edited = plan(tmp_path, "./site:/x", stored=stored, setup="echo 2 > site/a")
     assert set(unpack(edited)) == {"", "/a"}
+
+
+@pytest.mark.parametrize("has_zone", [True, False])
+def test_the_last_releases_guess_of_a_database_restarts_nothing(tmp_path, monkeypatch, has_zone):
+    """Its first archive had the text file as a database, and later ones lacked it."""
+    (tmp_path / "site").mkdir()
+    (tmp_path / "site/rows").write_bytes(SQLITE)
+    with monkeypatch.context() as patch:
+        patch.setattr(editing, "_is_database", lambda entry, _read: entry.name == "zone.db")
+        first = plan(tmp_path, "./site:/x", setup="echo 1 > site/zone.db" * has_zone)
+    files, changed = {"rows": digest_content([SQLITE])}, {"zone.db": digest_content([b"1\n"])}
+    state = CopyState("v", True, files, [""], changed | {"rows": "used"}, ["zone.db"])
+    stored = replace(remember(first), copies={find_family(first.mounts[0].volume): state})
+    same = plan(tmp_path, "./site:/x", stored=stored, setup="echo 1 > site/zone.db")
+    assert (same.problems, same.manifest) == ([], first.manifest)
+    edited = plan(tmp_path, "./site:/x", stored=stored, setup="echo 2 > site/zone.db")
+    assert "{./site/zone.db: replace}" in edited.problems[0]
 
 
 def plan_services(path, services, stored=None):
