@@ -179,3 +179,16 @@ def test_a_conflict_while_the_old_task_stops_fails_the_deployment(cluster, tmp_p
     web["user"] = "7:7"
     project.up(**{"x-mounts": {"./app/ini": "replace"}})
     assert project.run("cd /app; touch new log ini && cat code ini") == "22"
+
+
+def test_an_edit_reaches_a_file_that_is_mounted_from_a_copy(cluster, tmp_path):
+    """Its container has it mounted before the edit is delivered."""
+    project = _Project(cluster, tmp_path, "part", web={"volumes": ["./site:/site"]})
+    project.write({"site/ini": "1"})
+    project.up()
+    project.run("touch /site/upload.png")
+    project.services["reader"] = {"volumes": ["./site/ini:/ini:ro"]}
+    for edition in "12":
+        project.write({"site/ini": edition})
+        project.up()
+        assert project.run("cat /ini", "reader") == project.run("cat /site/ini") == edition
