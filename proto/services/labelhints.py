@@ -21,7 +21,7 @@ _NAMES = {
         "versions.kept volume.stay"
     ),
     "container": "api.account api.socket devices gpus image.store ipc pid privileged uts "
-    f"archives run variables volumes.from volumes.keep {_FOR_BINDS}",
+    f"archives archives.writable run variables volumes.from volumes.keep {_FOR_BINDS}",
     "volume": (
         "backup backup.check backup.dump backup.keep backup.max-pause backup.method "
         "backup.restore backup.schedule volume.adopts volume.copy volume.origin volume.stay "
