@@ -9,7 +9,7 @@ from __future__ import annotations
 import importlib
 import os
 import sys
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from typing import Any, NamedTuple, Self, override
 
 import click
@@ -35,6 +35,8 @@ class Console:
         """Keep the values of --host and --context, of which one may be given."""
         self.host = host
         self.context = context
+        # The words and flags of the command, which decide whether another manager will do.
+        self.command: tuple[Sequence[str], Flags] | None = None
         self._engine: Engine | None = None
 
     @property
@@ -45,8 +47,23 @@ class Console:
             CommandError: the user has named a context that does not exist.
         """
         if self._engine is None:
-            self._engine = Engine(chosen_endpoint(self.host, self.context, self.warn), self.warn)
+            self._engine = self._connect()
         return self._engine
+
+    def _connect(self) -> Engine:
+        endpoint = chosen_endpoint(self.host, self.context, self.warn)
+        if not endpoint.context:
+            return Engine(endpoint, self.warn)
+        from cli.connection.turning import connect_context  # noqa: PLC0415 -- only with a context
+        from cli.plans.scope import is_for_cluster  # noqa: PLC0415 -- the same
+
+        may_turn = self.command is not None and is_for_cluster(*self.command)
+        return connect_context(endpoint, self.warn, may_turn=may_turn)
+
+    def require_own_node(self, what: str) -> None:
+        """Refuse something that is meant for the context's own node, if another answers."""
+        if self.engine.endpoint.has_turned:
+            raise CommandError(f"{what} is meant for the context's own node, which does not answer")
 
     @classmethod
     def at(cls, host: str) -> Self:
@@ -57,9 +74,14 @@ class Console:
 
     def again(self) -> Self:
         """Return another console for the same daemon, with a connection of its own."""
-        other = type(self)()
-        other._engine = Engine(self.engine.endpoint, other.warn)  # noqa: SLF001 -- the same class
-        other.engine.common_query = self.engine.common_query
+        return self.beside(self)
+
+    @classmethod
+    def beside(cls, console: Console) -> Self:
+        """Return such a console of this class."""
+        other = cls()
+        other._engine = Engine(console.engine.endpoint, other.warn)
+        other.engine.common_query = console.engine.common_query
         return other
 
     def close(self) -> None:
@@ -205,6 +227,7 @@ class Command(click.Command):
         found, rest = ctx.meta["arguments"]
         console = ctx.find_object(Console)
         assert console is not None
+        console.command = (ctx.command_path.split()[1:], found)
         try:
             self.spec.run(console, found, rest)
             sys.stdout.flush()

@@ -61,6 +61,7 @@ These labels have a syntax of their own:
 | `swarm.depends.on` | `db=healthy,cache` | [Startup order](services.md#startup-order) |
 | `swarm.job.schedule` | `*/5 * * * *` | The schedule of a [cron job](services.md#cron-jobs) |
 | `swarm.job.zone` | `Europe/Berlin` | The time zone of that schedule |
+| `swarm.public-address` | `192.0.2.1` | A node's addresses for [visitors](proxy.md) |
 | `swarm.route`, `swarm.route.NAME` | `example.com:8000` | [HTTPS routes](proxy.md#routes) |
 | `swarm.update.steps` | `1,pause,50%` | [Updating in steps](services.md#updating-in-steps) |
 

@@ -164,6 +164,7 @@ def own_node(console: Console, reference: str) -> str:
     """
     if reference != "self":
         return reference
+    console.require_own_node("self")
     swarm = console.engine.get("/info").get("Swarm") or {}
     if not swarm.get("NodeID"):
         # This request fails, and the daemon's message says why the node has no ID.

@@ -143,7 +143,9 @@ def endpoint_in(name: str) -> DaemonAddress:
         )
     is_verified = not found.docker.get("SkipTLSVerify")
     has_tls = bool(found.tls.get(DOCKER)) or not is_verified or found.host.startswith("https:")
-    return DaemonAddress(found.host, str(tls_folder(name) / DOCKER), has_tls, is_verified)
+    is_remote = found.host.startswith("ssh://") or (has_tls and is_verified)
+    address = DaemonAddress(found.host, str(tls_folder(name) / DOCKER), has_tls, is_verified)
+    return address._replace(context=name * is_remote)
 
 
 def write(context: StoredContext) -> None:

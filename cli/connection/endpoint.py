@@ -39,6 +39,9 @@ class DaemonAddress(NamedTuple):
         is_verified: whether the daemon has to prove that it is the right one.
         token: a bearer token, which is sent only over verified TLS.
         prefers_docker: whether SSH leads to Docker on a host that has Swarm too.
+        context: the name of the remote context that has this address; "" for none.
+        has_turned: whether it stands in for that context's own daemon.
+        connect_seconds: how long a connection may take; 0 leaves that to the system or to SSH.
     """
 
     host: str
@@ -47,6 +50,9 @@ class DaemonAddress(NamedTuple):
     is_verified: bool = True
     token: str = ""
     prefers_docker: bool = False
+    context: str = ""
+    has_turned: bool = False
+    connect_seconds: int = 0
 
 
 def endpoint_of(host: str) -> DaemonAddress:
@@ -71,7 +77,9 @@ def connection_with(endpoint: DaemonAddress) -> Connection:
     if scheme == "ssh":
         from cli.connection.sshstream import SshStream, ssh_command  # noqa: PLC0415 -- only for SSH
 
-        command = ssh_command(host, prefers_docker=endpoint.prefers_docker)
+        command = ssh_command(
+            host, prefers_docker=endpoint.prefers_docker, seconds=endpoint.connect_seconds
+        )
         return Connection(partial(SshStream, command), "docker")
     if scheme not in {"tcp", "http", "https"}:
         raise CommandError(f"unable to parse docker host `{host}`")
@@ -122,12 +130,14 @@ def home_file(name: str) -> str:
     return os.path.expanduser(f"~/{name}")  # noqa: PTH111 -- importing Path costs time
 
 
-def _connect_tcp(address: str, port: int = HTTP_PORT) -> tuple[socket.socket, str]:
+def _connect_tcp(
+    address: str, port: int = HTTP_PORT, seconds: int = 0
+) -> tuple[socket.socket, str]:
     """Connect to `host:port`; return the connection and the host."""
     from proto.parsing.address import split_port  # noqa: PLC0415 -- a unix socket needs none
 
     host, port = split_port(address, "docker host", default=port)
-    connection = socket.create_connection((host, port))
+    connection = socket.create_connection((host, port), seconds or None)
     # Otherwise a stream would wait for ever for a manager that has lost its power.
     connection.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
     for name, value in _KEEPALIVE.items():
@@ -142,12 +152,14 @@ def _tls_connection(address: str, endpoint: DaemonAddress) -> Connection:
     context = _tls_context(endpoint)
 
     def connect() -> TlsStream:
-        connection, host = _connect_tcp(address, HTTPS_PORT)
+        connection, host = _connect_tcp(address, HTTPS_PORT, endpoint.connect_seconds)
         try:
-            return TlsStream(connection, context, host)
+            stream = TlsStream(connection, context, host)
         except OSError:
             connection.close()
             raise
+        connection.settimeout(None)
+        return stream
 
     return Connection(connect, address, endpoint.token if endpoint.is_verified else "")
 

@@ -20,10 +20,11 @@ _REMOTE = (
 )
 
 
-def ssh_command(host: str, *, prefers_docker: bool = False) -> list[str]:
+def ssh_command(host: str, *, prefers_docker: bool = False, seconds: int = 0) -> list[str]:
     """Return the command line whose input and output lead to the daemon at an address.
 
     A host with both Swarm and Docker gives Swarm's daemon, unless `prefers_docker` is set.
+    `seconds` shortens the wait for the host.
 
     Raises:
         CommandError: the address is malformed.
@@ -41,7 +42,7 @@ def ssh_command(host: str, *, prefers_docker: bool = False) -> list[str]:
     remote = ["--host", f"unix://{unquote(url.path)}"] if url.path.strip("/") else []
     script = _REMOTE.format("docker swarm" if prefers_docker else "swarm docker")
     return [
-        *("ssh", "-T", "-o", "ConnectTimeout=30"),
+        *("ssh", "-T", "-o", f"ConnectTimeout={seconds or 30}"),
         *(("-l", unquote(url.username)) if url.username else ()),
         *(("-p", str(port)) if port is not None else ()),
         *("--", url.hostname),

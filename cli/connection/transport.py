@@ -18,6 +18,7 @@ from cli.connection.endpoint import DaemonAddress, connection_with, endpoint_of
 from cli.connection.http import Connection, read_some
 from cli.errors import CommandError, DaemonError, UnreachableError
 from proto.clock import SystemClock
+from proto.sessions.managerlist import MANAGERS_HEADER
 
 API_VERSION = "1.56"
 CHUNK_BYTES = 1 << 16
@@ -106,6 +107,8 @@ class Engine:
         self.unreachable_nodes = ""
         # How many answers have said that they may be out of date.
         self.stale_answers = 0
+        # Is told the first list of the managers that an answer has.
+        self.on_managers: Callable[[str], None] | None = None
         self._warn = warn
         self._connection: Connection | None = None
         self._clock, self._used_at = SystemClock(), 0.0
@@ -156,6 +159,8 @@ class Engine:
         sent = dict(headers)
         if data is not None:
             sent["Content-Type"] = "application/json"
+        if self.on_managers is not None:
+            sent[MANAGERS_HEADER] = "1"
         try:
             response = self._send(method, path, query, data, sent)
             text = response.read()
@@ -166,6 +171,9 @@ class Engine:
                 self.close()
         except (OSError, HTTPException) as error:
             raise self._unreachable(error) from error
+        if (tell := self.on_managers) and (managers := response.getheader(MANAGERS_HEADER)):
+            self.on_managers = None
+            tell(managers)
         return decoded(response.status, text)
 
     def header(self, path: str, query: Query, name: str) -> str:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import logging
 from functools import lru_cache
 from http import HTTPStatus
@@ -33,6 +34,7 @@ from proto.errors import (
     SwarmError,
     UnavailableError,
 )
+from proto.sessions.managerlist import MANAGERS_HEADER
 from proto.sessions.staleness import STALE_DISK
 from proto.text import printable_lines
 
@@ -175,11 +177,25 @@ def _has_disk_fault(request: web.Request) -> bool:
     return peers is not None and backend_of(request).is_manager and bool(peers.quorum().disk_fault)
 
 
+def _add_managers(request: web.Request, response: web.StreamResponse) -> None:
+    call, backend = request.get(CALL), backend_of(request)
+    is_known = call is not None and call.is_admitted and call.principal.kind != "anonymous"
+    if is_known and backend.is_manager and response.status < HTTPStatus.BAD_REQUEST:
+        from engine.gate.managerlist import list_managers  # noqa: PLC0415 -- only for contexts
+
+        # This request may have ended the manager, as `swarm leave` does.
+        with contextlib.suppress(SwarmError):
+            found = list_managers(backend.control().view(), backend.node_id)
+            response.headers[MANAGERS_HEADER] = found.format()
+
+
 async def add_headers(request: web.Request, response: web.StreamResponse) -> None:
     """Add the headers with the API's version and the server's features to every response."""
     response.headers.update(request.app[HEADERS])
     if request.get(STALE):
         response.headers["Warning"] = STALE_DISK if _has_disk_fault(request) else STALE_WARNING
+    if MANAGERS_HEADER in request.headers:
+        _add_managers(request, response)
     if "Upgrade" in request.headers and response.status != HTTPStatus.SWITCHING_PROTOCOLS:
         # What the client has sent since may be input and no request; see `earlyinput`.
         response.force_close()

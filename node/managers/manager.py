@@ -73,6 +73,7 @@ from proto.levels import FEATURE_LEVEL, check_node_level
 from proto.monitoring.checks import Check
 from proto.monitoring.usage import LatestUsage
 from proto.networking.examination import Examination, ExaminationResult
+from proto.networking.publicaddresses import list_public_addresses
 from proto.objects import (
     Alert,
     Cluster,
@@ -445,12 +446,14 @@ class Manager:
     def credentials_for(self, hosts: Sequence[str]) -> Credentials | None:
         """Issue this manager a certificate for names or addresses at which clients reach it.
 
-        The address that this node advertises is added to others, since network address translation
-        may hide it.
+        The node's advertised and public addresses are added to others, since network address
+        translation may hide them.
         """
         advertised = split_port(self._identity.advertise_addr, "advertise address")[0]
         if all(ip_of(host) is not None for host in hosts):
-            hosts = tuple(dict.fromkeys((*hosts, advertised)))
+            node = self.store.view().nodes.get(self.node_id)
+            public = list_public_addresses(node) if node else ()
+            hosts = tuple(dict.fromkeys((*hosts, advertised, *public)))
         return self.authority.credentials_for(hosts)
 
     async def issue_for_join(

@@ -11,6 +11,8 @@ from cli.errors import CommandError, DaemonError
 from cli.plans.selection import container_id, running_task, split_place
 from cli.program import Console
 
+_TASK_LABEL = "com.docker.swarm.task.id"
+
 
 def container_of(console: Console, reference: str) -> str:
     """Return the ID of the container that a user means.
@@ -24,6 +26,10 @@ def container_of(console: Console, reference: str) -> str:
         # A node that is no manager knows its own containers, and nothing of services.
         found = _get(console, f"/containers/{quoted(reference)}/json")
         if found is not None:
+            if "node" not in console.engine.common_query and _TASK_LABEL not in (
+                found["Config"]["Labels"] or ()
+            ):
+                console.require_own_node(f"container {reference}")
             return str(found["Id"])
         if error.is_not_found:
             raise CommandError(f"no such service, task or container: {reference}") from error

@@ -63,7 +63,7 @@ class ProjectFolder(NamedTuple):
         """Tell whether the stack's newest revision has these compose files."""
         if not (deployed := fetch_deployed_files(console, self.stack)):
             return False
-        with contextlib.closing(QuietConsole(console.host, console.context)) as quiet:
+        with contextlib.closing(QuietConsole.beside(console)) as quiet:
             loaded = load_stack(quiet, self.flags, stack=self.stack, found=self.found)
         return sorted(deployed.values()) == sorted(loaded.texts.values())
 

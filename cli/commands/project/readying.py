@@ -77,7 +77,7 @@ def _is_from_folder(console: Console, stack: str) -> bool:
 
 def _plan(console: Console, folder: ProjectFolder, selection: Selection) -> Any:
     """Return the changes that the files would make to the selected services and the run's own."""
-    with contextlib.closing(QuietConsole(console.host, console.context)) as quiet:
+    with contextlib.closing(QuietConsole.beside(console)) as quiet:
         stack, loaded, conversion, builds = prepare_deployment(
             quiet, folder.flags, folder.named_stack, selection, Inputs()
         )

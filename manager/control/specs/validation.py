@@ -17,6 +17,7 @@ from manager.control.specs.fields import check_service_fields
 from proto.containers.hostaccess import policy_of
 from proto.containers.logdrivers import LOG_DRIVERS, log_settings_of
 from proto.errors import InvalidError, SequenceConflictError
+from proto.networking.publicaddresses import read_public_label
 from proto.objects import (
     NANOSECONDS,
     ClusterSpec,
@@ -336,6 +337,7 @@ def check_node_spec(spec: NodeSpec) -> None:
     if spec.name:
         check_name("node", spec.name)
     DRAIN_ORDER.check(spec.labels, "node")
+    read_public_label(spec.labels)
 
 
 def check_cluster_spec(spec: ClusterSpec) -> None:

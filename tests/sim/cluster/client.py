@@ -49,6 +49,9 @@ class _BlockingSocket(io.RawIOBase):
     def setsockopt(self, *_option):
         """Keepalive is not modelled; a command that hangs is interrupted."""
 
+    def settimeout(self, _seconds):
+        """The same holds for a connection that is not accepted."""
+
     def makefile(self, _mode):
         return io.BufferedReader(self)
 
@@ -119,7 +122,7 @@ def run_command(loop, host, line, bundle=None, text=""):
     def get_clock():
         return host.clock
 
-    def connect(target):
+    def connect(target, _seconds=None):
         return _BlockingSocket(loop, target, wait)
 
     with (
