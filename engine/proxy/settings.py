@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+
 from aiohttp import web
 
 from engine.gate.rights import rights_of
@@ -14,15 +16,19 @@ from engine.http.requests import (
     health_backend_of,
     json_response,
 )
-from manager.certificates.settings import issuer_info
+from manager.certificates.dnssettings import needs_trial
+from manager.certificates.settings import changed_settings, issuer_info, issuer_settings
 from manager.control import proxy
+from manager.dnsnames.problems import list_problems
+from manager.dnsnames.state import get_state, is_held
 from manager.proxy.reach import proxy_state
 from manager.proxy.table import proxy_settings
 from manager.store import View
 from proto.access.collections import is_within
 from proto.errors import NotFoundError, RuntimeFailedError, reason_of
 from proto.objects import DomainAssignment, Node, ProxySettings
-from proto.routing.proxywire import ProxySpec, WireDomain, WireProxy, WireProxyNode
+from proto.routing.issuer import IssuerChange
+from proto.routing.proxywire import ProxySpec, WireDnsName, WireDomain, WireProxy, WireProxyNode
 
 
 def _node_to_json(settings: ProxySettings, node: Node) -> WireProxyNode:
@@ -52,7 +58,23 @@ def _to_json(view: View) -> WireProxy:
         nodes=tuple(
             sorted((_node_to_json(settings, node) for node in nodes), key=lambda node: node.name)
         ),
+        dns_names=tuple(_describe_names(view)),
+        dns_problems=tuple(f"{row.summary}. {row.advice}" for row in list_problems(view)),
     )
+
+
+def _describe_names(view: View) -> Iterator[WireDnsName]:
+    known = {row.name: row for row in get_state(view).names}
+    for name in issuer_settings(view).dns.names:
+        if (row := known.get(name)) is None:
+            yield WireDnsName(name=name, is_pending=not is_held(view))
+        else:
+            yield WireDnsName(
+                name=name,
+                addresses=row.addresses,
+                ttl_seconds=row.ttl_seconds,
+                has_failed=bool(row.error),
+            )
 
 
 async def inspect(request: web.Request) -> web.StreamResponse:
@@ -63,6 +85,11 @@ async def inspect(request: web.Request) -> web.StreamResponse:
 async def enable(request: web.Request) -> web.StreamResponse:
     """Turn the proxy on, or change its settings."""
     spec = await body_decoder(ProxySpec)(request)
+    old = issuer_settings(backend_of(request).control().view())
+    if needs_trial(old.dns, new := changed_settings(old, spec.issuer or IssuerChange()).dns):
+        from manager.controllers.dnsnames.child import try_settings  # noqa: PLC0415 -- only then
+
+        await try_settings(new)
     await transact(request, lambda tx: proxy.enable(tx, spec))
     return await inspect(request)
 

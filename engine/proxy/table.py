@@ -51,6 +51,7 @@ ROUTES = (
         place=Place.LEADER,
         retry=Kind.REPEATABLE,
         body=Body(body_decoder(ProxySpec), _BODY_BYTES_MAX),
+        extra_seconds=70.0,  # DNS credentials are tried first.
         doc=Doc(
             "Enable the HTTPS proxy, or change its settings.", request=ProxySpec, response=WireProxy
         ),

@@ -13,6 +13,7 @@ from manager.backups.formertargets import adopt_records, remember_target
 from manager.backups.jobs import CANCELLED, READ_ONLY, VERIFY_SECONDS, end_job, list_open, queue_job
 from manager.backups.sets import create_set
 from manager.backups.tasks import remove_helper, restart_isolated
+from manager.dnsnames.state import set_held
 from manager.store import Transaction, View
 from manager.store.backup_sets import get_keys, get_target, is_read_only
 from proto.errors import ConflictError, InvalidError, PreconditionError
@@ -257,7 +258,8 @@ def has_unknown_records(view: View, records: Iterable[str]) -> bool:
 
 
 def release_deployments(tx: Transaction) -> None:
-    """Let a restored cluster deploy from git and from polled tags again."""
+    """Let a restored cluster deploy from git and from polled tags again, and move its names."""
+    set_held(tx, is_held=False)
     if (keys := get_keys(tx)) is not None and keys.is_successor:
         tx.update(replace(keys, is_successor=False))
 

@@ -125,7 +125,8 @@ def _acme_source(settings: IssuerSettings, host: str) -> Source:
         return Source(ACME, "there is no ACME server: run swarm proxy enable --acme-email ADDRESS")
     if host.startswith("*.") and not settings.dns.is_set:
         return Source(
-            ACME, "a wildcard needs DNS-01: run swarm proxy enable with --dns-server or --dns-hook"
+            ACME,
+            "a wildcard needs DNS-01: run swarm proxy enable with --dns-provider or --dns-server",
         )
     return Source(ACME)
 

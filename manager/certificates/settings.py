@@ -8,6 +8,7 @@ from urllib.parse import urlsplit
 
 from msgspec.structs import replace
 
+from manager.certificates.dnssettings import change_dns
 from manager.certificates.privateca import create_ca
 from manager.store import Transaction, View
 from pki.chain import key_to_pem, load_certificates, new_key, to_pem
@@ -17,24 +18,17 @@ from proto.objects.certificates import (
     ISSUER_SETTINGS_ID,
     PRIVATE_CA_ID,
     AcmeAccount,
-    DnsSettings,
     IssuerSettings,
     PrivateCA,
 )
-from proto.parsing.address import ip_of, join_port, split_port
+from proto.parsing.address import ip_of
 from proto.routing.issuer import ACME, LETS_ENCRYPT, DnsChange, IssuerChange, IssuerInfo
-from proto.routing.routes import ISSUERS, parse_host
+from proto.routing.routes import ISSUERS
 from proto.text import quoted
 
-DNS_WAIT_SECONDS_MAX = 3600
-SERVER_WAIT_SECONDS, HOOK_WAIT_SECONDS = 10.0, 30.0
 TEXT_CHARACTERS_MAX = 2048
 
-_DNS_PORT = 53
-_ALGORITHMS = ("hmac-sha256", "hmac-sha384", "hmac-sha512", "hmac-sha224", "hmac-sha1")
 _EMAIL = re.compile(r"[A-Za-z0-9.!$&'*+/=^_~-]{1,64}@[A-Za-z0-9-]+(\.[A-Za-z0-9-]+)+")
-_KEY_NAME = re.compile(r"(?=.{1,253}$)[\w-]{1,63}(\.[\w-]{1,63})*\.?", re.ASCII)
-_BASE64 = re.compile(r"(?=.)([A-Za-z0-9+/]{4})*([A-Za-z0-9+/]{2}==|[A-Za-z0-9+/]{3}=)?")
 
 
 def issuer_settings(view: View) -> IssuerSettings:
@@ -70,6 +64,7 @@ def issuer_info(view: View) -> IssuerInfo:
         dns_key_name=settings.dns.key_name,
         dns_hook=settings.dns.hook,
         dns_wait_seconds=settings.dns.wait_seconds,
+        dns_provider=settings.dns.provider,
     )
 
 
@@ -123,7 +118,7 @@ def changed_settings(old: IssuerSettings, change: IssuerChange) -> IssuerSetting
         challenge=_given(change.challenge, old.challenge),
         eab_key_id=key_id,
         eab_key=key,
-        dns=_changed_dns(old.dns, dns),
+        dns=change_dns(old.dns, dns),
     )
     _check(new)
     return new
@@ -138,10 +133,10 @@ def _check(new: IssuerSettings) -> None:
         raise InvalidError(f"invalid email address {quoted(new.email)}")
     if new.directory:
         _check_directory(new.directory)
-    elif new.default == ACME or new.ca_pem or new.eab_key or new.dns.is_set:
+    elif new.default == ACME or new.ca_pem or new.eab_key or (new.dns.is_set and not new.dns.names):
         raise InvalidError("ACME needs a server: specify --acme-email or --acme-directory")
     if new.challenge == "dns" and not new.dns.is_set:
-        raise InvalidError("the challenge dns needs --dns-server or --dns-hook")
+        raise InvalidError("the challenge dns needs --dns-provider, --dns-server or --dns-hook")
 
 
 def _check_directory(url: str) -> None:
@@ -173,53 +168,3 @@ def _external_account(text: str) -> tuple[str, str]:
     if match is None or len(match[2]) % 4 == 1:
         raise InvalidError("the external account must be KEY_ID:HMAC_KEY, with the key in base 64")
     return match[1], base64.urlsafe_b64encode(base64.urlsafe_b64decode(match[2] + "==")).decode()
-
-
-def _changed_dns(old: DnsSettings, change: DnsChange) -> DnsSettings:
-    if change.server and change.hook:
-        raise InvalidError("specify either --dns-server or --dns-hook, not both")
-    server = _given(change.server, "" if change.hook else old.server)
-    hook = _given(change.hook, "" if change.server else old.hook)
-    if change.key and not server:
-        raise InvalidError("a TSIG key needs --dns-server")
-    if not server and not hook:
-        if change.wait_seconds is not None:
-            raise InvalidError("--dns-wait needs --dns-server or --dns-hook")
-        return DnsSettings()
-    wait = HOOK_WAIT_SECONDS if hook else SERVER_WAIT_SECONDS
-    is_same_kind = old.hook if hook else old.server
-    wait = _given(change.wait_seconds, old.wait_seconds if is_same_kind else wait)
-    if not 0 <= wait <= DNS_WAIT_SECONDS_MAX:
-        raise InvalidError(f"the wait for DNS records must be from 0 to {DNS_WAIT_SECONDS_MAX} s")
-    if hook:
-        if not hook.startswith("/") or not hook.isprintable():
-            raise InvalidError(f"the DNS hook {quoted(hook)} must be an absolute path")
-        return DnsSettings(hook=hook, wait_seconds=wait)
-    host, port = split_port(server, "DNS server", default=_DNS_PORT)
-    server = join_port(host if ip_of(host) else parse_host(host), port)
-    key = old.key_name, old.key_algorithm, old.key_secret
-    if change.key is not None:
-        key = read_tsig_key(change.key)
-    elif not old.key_secret:
-        raise InvalidError("--dns-server needs a TSIG key: specify --dns-key-file")
-    return DnsSettings(server, *key, wait_seconds=wait)
-
-
-def read_tsig_key(text: str) -> tuple[str, str, str]:
-    """Return the name, algorithm and secret of a key; the `InvalidError` shows none of them."""
-    text = re.sub(r"(?m)^\s*(#|//).*$", "", text).strip()
-    if statement := re.fullmatch(r'key\s+"?([^\s"{]+)"?\s*\{([^{}]*)\}\s*;?', text):
-        fields = dict(re.findall(r'(algorithm|secret)\s+"?([^\s";]+)"?\s*;', statement[2]))
-        algorithm, name = fields.get("algorithm", ""), statement[1]
-        secret = fields.get("secret", "")
-    else:
-        rest, _, secret = text.rpartition(":")
-        algorithm, _, name = rest.rpartition(":")
-    if not _KEY_NAME.fullmatch(name) or not _BASE64.fullmatch(secret):
-        raise InvalidError(
-            "the TSIG key must be one key as tsig-keygen prints it, or [ALGORITHM:]NAME:SECRET"
-        )
-    algorithm = algorithm.lower() or _ALGORITHMS[0]
-    if algorithm not in _ALGORITHMS:
-        raise InvalidError(f"the algorithm of the TSIG key must be one of {', '.join(_ALGORITHMS)}")
-    return name, algorithm, secret

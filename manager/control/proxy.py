@@ -9,6 +9,7 @@ import msgspec
 from manager.allocator.ports import check_proxy_ports
 from manager.certificates.settings import configure_issuer
 from manager.control.access.collections import find_collection
+from manager.dnsnames.state import begin_anew
 from manager.proxy.table import proxy_settings, route_table
 from manager.store import Transaction
 from proto.errors import InvalidError, NotFoundError, PreconditionError
@@ -55,7 +56,9 @@ def enable(tx: Transaction, spec: ProxySpec) -> ProxySettings:
     if settings.node_label and not _NODE_LABEL.fullmatch(settings.node_label):
         raise InvalidError(f"node label {quoted(settings.node_label)} is not KEY or KEY=VALUE")
     check_proxy_ports(tx, settings)
-    configure_issuer(tx, spec.issuer or IssuerChange())
+    configure_issuer(tx, change := spec.issuer or IssuerChange())
+    if change.dns is not None and change.dns.names:
+        begin_anew(tx)
     return tx.create(settings) if former is None else tx.update(settings)
 
 

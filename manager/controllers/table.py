@@ -12,6 +12,7 @@ from proto.objects import (
     ClusterImage,
     Delivery,
     GitDeployment,
+    IssuerSettings,
     LocalVolume,
     Node,
     PrivateCA,
@@ -62,6 +63,16 @@ def _load_certificates() -> Loop:
     from manager.controllers.certificates.loop import keep_certificates
 
     return keep_certificates
+
+
+def _load_names() -> Loop:
+    from manager.controllers.dnsnames.loop import keep_names
+
+    return keep_names
+
+
+def _has_names(view: View) -> bool:
+    return any(row.dns.names for row in view.table(IssuerSettings))
 
 
 def _load_alerts() -> Loop:
@@ -189,6 +200,7 @@ SCANNING = Controller("scanning", (Repository, ScanReport, VulnDatabase), _load_
 STORAGE = Controller("storage", (StorageSettings,), _load_storage)
 CACHE = Controller("storage cache", (CacheSettings, CachedImage), _load_cache)
 CERTIFICATES = Controller("certificates", (PrivateCA,), _load_certificates)
+NAMES = Controller("dns names", (IssuerSettings,), _load_names, is_needed=_has_names)
 ALERTS = Controller("alerts", (Cluster,), _load_alerts)
 LOCAL_ALERTS = Controller("local alerts", (Cluster,), _load_local_alerts, is_leader_only=False)
 BACKUPS = Controller("backups", (BackupTarget,), _load_backups)
@@ -212,5 +224,5 @@ CONTROLLERS = (
     *(IMAGES, REGISTRY, SCANNING, STORAGE, CACHE, CERTIFICATES),
     *(ALERTS, LOCAL_ALERTS, BACKUPS, REPLICATION, FOLLOWING, VOLUMES, SPREADING, GIT, TAGS),
     *(ROLLOUTS, STATUSES, PATHS, REACHABILITY),
-    RUNS,
+    *(RUNS, NAMES),
 )

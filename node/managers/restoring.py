@@ -26,7 +26,15 @@ from pki.tokens import new_join_token
 from proto.access.csr import new_key_and_csr
 from proto.clock import Clock
 from proto.errors import ConflictError, DeniedError
-from proto.objects import ApiToken, BackupKeys, ClientCertificate, JoinTokens, LocalVolume, Node
+from proto.objects import (
+    ApiToken,
+    BackupKeys,
+    ClientCertificate,
+    IssuerSettings,
+    JoinTokens,
+    LocalVolume,
+    Node,
+)
 from proto.parsing.address import MANAGER_PORT, join_port
 from proto.world import get_world
 
@@ -113,6 +121,10 @@ async def restore(
     spec = msgspec.structs.replace(manager.spec, labels=request.labels)
     await load_state(store, cluster, msgspec.structs.replace(manager, spec=spec), view)
     await store.update(mark_restored)
+    if any(row.dns.names for row in view.table(IssuerSettings)):
+        from manager.dnsnames.state import set_held  # noqa: PLC0415 -- only with such names
+
+        await store.update(lambda tx: set_held(tx, is_held=True))
     if len(view.table(BackupKeys)):
         from manager.backups import settings  # noqa: PLC0415 -- only with a target
 

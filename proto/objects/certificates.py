@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from typing import override
 
 from proto.objects.spec import Stored
@@ -12,13 +13,15 @@ PRIVATE_CA_ID = "ca"
 
 
 class DnsSettings(Stored, frozen=True):
-    """How the records of DNS-01 challenges are published: by RFC 2136, by a hook, or not at all.
+    """How DNS records are changed: by RFC 2136, by a provider's API, by a hook, or not at all.
 
     Attributes:
         server: the `HOST:PORT` that accepts updates.
         key_secret: the TSIG key, in base 64.
         hook: the path of a program on the managers.
         wait_seconds: how long a record takes to reach all name servers of its zone.
+        provider, credentials: a provider of `dns-lexicon`, and its options.
+        names: those whose addresses follow the nodes, with records of `ttl_seconds`.
     """
 
     server: str = ""
@@ -27,11 +30,20 @@ class DnsSettings(Stored, frozen=True):
     key_secret: str = ""
     hook: str = ""
     wait_seconds: float = 0.0
+    provider: str = ""
+    credentials: Mapping[str, str] = {}
+    names: tuple[str, ...] = ()
+    ttl_seconds: int = 60
+
+    @property
+    def zone(self) -> str:
+        """The one in which a provider's credentials are tried if there are no names."""
+        return self.credentials.get("zone", "")
 
     @property
     def is_set(self) -> bool:
         """Whether records can be published."""
-        return bool(self.server or self.hook)
+        return bool(self.server or self.hook or self.provider)
 
     @override
     def __repr__(self) -> str:

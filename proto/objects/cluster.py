@@ -27,6 +27,7 @@ from proto.objects.causes import FailureCause, StopReason, UpdateReport, WaitKin
 from proto.objects.certificates import AcmeAccount, IssuerSettings, ManagedCertificate, PrivateCA
 from proto.objects.clients import ClientCertificate
 from proto.objects.disk import DiskStatus
+from proto.objects.dnsnames import DnsState
 from proto.objects.files import Config, FileVersion, Secret
 from proto.objects.git import GitDeployment, PolledTag, StackSource, StackVariables
 from proto.objects.images import ClusterImage, ExpiredName, ImageTag
@@ -773,6 +774,7 @@ class Cluster(Stored, frozen=True):
     unfenced_services: tuple[ServiceID, ...] = ()
     # Where the services that come back find their paths; the oldest first.
     left_paths: tuple[LeftPath, ...] = ()
+    dns: DnsState | None = None
 
     @override
     def __repr__(self) -> str:

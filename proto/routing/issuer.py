@@ -28,19 +28,25 @@ PRIVATE_SUFFIXES = (
 class DnsChange(
     msgspec.Struct, frozen=True, kw_only=True, rename="pascal", forbid_unknown_fields=True
 ):
-    """New settings for DNS-01. What is left out stays as it is.
+    """New settings for DNS records. What is left out stays as it is.
 
     Attributes:
         server: the `HOST[:PORT]` that accepts RFC 2136 updates; it replaces a hook.
         key: the TSIG key, as `tsig-keygen` prints it or as `[ALGORITHM:]NAME:SECRET`.
         hook: the path of a program on the managers; it replaces a server.
         wait_seconds: how long a record takes to reach all name servers of its zone.
+        provider: one of `dns-lexicon`, with its options in `credentials`; it replaces the others.
+        names: those whose addresses follow the nodes.
     """
 
     server: str | None = None
     key: str | None = None
     hook: str | None = None
     wait_seconds: float | None = None
+    provider: str | None = None
+    credentials: dict[str, str] | None = None
+    names: tuple[str, ...] | None = None
+    ttl_seconds: float | None = None
 
     @override
     def __repr__(self) -> str:
@@ -87,6 +93,7 @@ class IssuerInfo(msgspec.Struct, frozen=True, kw_only=True, rename="pascal"):
     dns_key_name: str = ""
     dns_hook: str = ""
     dns_wait_seconds: float = 0.0
+    dns_provider: str = ""
 
 
 class WireCertificate(msgspec.Struct, frozen=True, kw_only=True, rename="pascal"):

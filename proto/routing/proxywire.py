@@ -38,6 +38,16 @@ class WireProxyNode(_Wire, frozen=True, kw_only=True):
     error: str = ""
 
 
+class WireDnsName(msgspec.Struct, frozen=True, kw_only=True, rename="pascal"):
+    """A name that follows the nodes. It is pending until its records were first read."""
+
+    name: str
+    addresses: tuple[str, ...] = ()
+    ttl_seconds: int = 0
+    is_pending: bool = False
+    has_failed: bool = False
+
+
 class WireProxy(_Wire, frozen=True, kw_only=True):
     """The proxy's settings, and its nodes."""
 
@@ -49,6 +59,8 @@ class WireProxy(_Wire, frozen=True, kw_only=True):
     access_log: bool
     issuer: IssuerInfo = IssuerInfo()
     nodes: tuple[WireProxyNode, ...] = ()
+    dns_names: tuple[WireDnsName, ...] = ()
+    dns_problems: tuple[str, ...] = ()
     forwarded_from: tuple[str, ...] = ()
 
 

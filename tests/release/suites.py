@@ -210,7 +210,7 @@ OTHERS = (
             f"make browser; {_PROXY_TESTS} tests/long/proxy",
             f"new=$(tools/haproxy-trixie); PATH=$new:$PATH {_PROXY_TESTS} {_OAUTH2_TESTS}",
         ),
-        servers=("bind9",),
+        servers=("bind9", "pdns-server", "pdns-backend-sqlite3", "unbound"),
         programs=CONDA,
     ),
     Suite("git-peers", 3, (f"{_PYTEST} tests/long/following",), programs=CONDA),

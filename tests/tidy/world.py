@@ -13,6 +13,7 @@ OUTSIDE = {
         engine/build/job.py engine/build/main.py worker/build/
         manager/controllers/certificates/acmeclient.py manager/controllers/certificates/dns01.py
         manager/controllers/certificates/program.py manager/controllers/s3/child.py
+        manager/controllers/dnsnames/program.py manager/controllers/dnsnames/rfc2136.py
         node/install/ node/process/shutdown.py node/standin/program.py
         worker/backups/pump.py
     """,

@@ -36,7 +36,17 @@ def _status_text(found: Any) -> str:
     for node in found["Nodes"]:
         reason = f": {node['Error']}" if node["Error"] else ""
         lines.append(f"  {node['Name']} ({node['Address']}): {node['State']}{reason}")
+    lines += ["DNS names:"] if found.get("DnsNames") else []
+    for row in found.get("DnsNames", ()):
+        shown = row["Addresses"] and f"{', '.join(row['Addresses'])} (TTL {row['TtlSeconds']} s)"
+        lines.append(f"  {row['Name']}: {shown or ('pending' if row['IsPending'] else 'none')}")
+    lines += (f"warning: {text}" for text in found.get("DnsProblems", ()))
     return "".join(f"{printable(line)}\n" for line in lines)
+
+
+def _is_pending(found: Any) -> bool:
+    is_starting = any(node["State"] == "pending" for node in found["Nodes"])
+    return is_starting or any(row["IsPending"] for row in found.get("DnsNames", ()))
 
 
 def _enable(console: Console, flags: Flags, _arguments: list[str]) -> None:
@@ -57,7 +67,7 @@ def _enable(console: Console, flags: Flags, _arguments: list[str]) -> None:
     body["Issuer"] = issuer_flags.issuer_change(flags)
     found = console.engine.post(PROXY_PATH, body)
     deadline = console.monotonic + START_SECONDS_MAX
-    while any(node["State"] == "pending" for node in found["Nodes"]):
+    while _is_pending(found):
         if console.monotonic >= deadline:
             break
         time.sleep(_POLL_SECONDS)
@@ -75,6 +85,9 @@ def _enable(console: Console, flags: Flags, _arguments: list[str]) -> None:
             f"the proxy is enabled, but does not run on {', '.join(failed)}; it starts there as "
             "soon as the cause is fixed"
         )
+    names = found.get("DnsNames", ()) if "dns-name" in flags else ()
+    if failed := [row["Name"] for row in names if row["HasFailed"]]:
+        raise CommandError(f"the proxy is enabled, but {', '.join(failed)} is not kept yet")
 
 
 def _disable(console: Console, _flags: Flags, _arguments: list[str]) -> None:

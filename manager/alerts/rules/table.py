@@ -9,6 +9,7 @@ from manager.alerts.rules import advisories, hosts, lapses, nodes, routes, servi
 from manager.alerts.situation import Situation
 from proto.objects import (
     BackupTarget,
+    IssuerSettings,
     LocalVolume,
     PolledTag,
     PrivateCA,
@@ -25,6 +26,14 @@ def _find_failed_certificates(situation: Situation) -> Iterable[Condition]:
     from manager.alerts.rules import certificates  # noqa: PLC0415 -- only with a proxy
 
     return certificates.find_failed_certificates(situation)
+
+
+def _find_stuck_names(situation: Situation) -> Iterable[Condition]:
+    if not any(row.dns.names for row in situation.view.table(IssuerSettings)):
+        return ()
+    from manager.alerts.rules import dnsnames  # noqa: PLC0415 -- only with such names
+
+    return dnsnames.find_stuck_names(situation)
 
 
 def _find_backup_problems(situation: Situation) -> Iterable[Condition]:
@@ -87,6 +96,7 @@ RULES: tuple[Rule, ...] = (
 SLOW_RULES: tuple[Rule, ...] = (
     _find_failed_certificates,
     _find_left_writes,
+    _find_stuck_names,
     lapses.find_expiring_credentials,
     lapses.find_expiring_node_certificates,
     lapses.find_expiring_web_certificate,

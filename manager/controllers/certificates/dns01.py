@@ -8,25 +8,14 @@ import stat
 import subprocess
 from pathlib import Path
 
-import dns.exception
-import dns.message
-import dns.name
-import dns.query
-import dns.rcode
-import dns.rdatatype
-import dns.tsig
-import dns.update
-
-from proto.errors import ProviderError, reason_of
+from manager.controllers.dnsnames.opening import open_records
+from proto.errors import ProviderError
 from proto.objects.certificates import DnsSettings
-from proto.parsing.address import split_port
 from proto.routing.issuer import HOOK_OUTPUT
 from proto.system import linux
 from proto.text import printable
 
 HOOK_SECONDS_MAX = 120
-QUERY_SECONDS_MAX = 15
-ALIASES_MAX = 8
 TTL_SECONDS = 30
 _OUTPUT_BYTES_MAX = 300
 
@@ -35,62 +24,16 @@ def change_record(settings: DnsSettings, host: str, value: str, *, is_present: b
     """Add or remove one value. Others stay, since a host and its wildcard share the record.
 
     Raises:
-        ProviderError: the server or the hook has failed.
+        ProviderError: the server, the provider or the hook has failed.
     """
     name = f"_acme-challenge.{host.removeprefix('*.')}."
     if settings.hook:
         _run_hook(settings.hook, "present" if is_present else "cleanup", name, value)
         return
-    try:
-        _update(settings, dns.name.from_text(name), value, is_present=is_present)
-    except (dns.tsig.PeerError, dns.tsig.BadSignature) as error:
-        raise ProviderError(
-            f"the DNS server {settings.server} does not accept the TSIG key {settings.key_name}: "
-            f"{error}"
-        ) from None
-    except (dns.exception.DNSException, OSError, EOFError) as error:
-        raise ProviderError(
-            f"cannot update {name} on the DNS server {settings.server}: {reason_of(error)}"
-        ) from None
-
-
-def _ask(settings: DnsSettings, message: dns.message.Message) -> dns.message.Message:
-    # Queries are signed too, since a server may choose its view by the key.
-    message.use_tsig(dns.tsig.Key(settings.key_name, settings.key_secret, settings.key_algorithm))
-    host, port = split_port(settings.server, "DNS server")
-    with socket.create_connection((host, port), QUERY_SECONDS_MAX) as connection:
-        connection.setblocking(False)
-        return dns.query.tcp(message, "", QUERY_SECONDS_MAX, sock=connection)
-
-
-def _locate(settings: DnsSettings, name: dns.name.Name) -> tuple[dns.name.Name, dns.name.Name]:
-    """Return the record to change and its zone. A CNAME may delegate the challenge."""
-    for _ in range(ALIASES_MAX):
-        response = _ask(settings, dns.message.make_query(name, dns.rdatatype.SOA))
-        records = [*response.answer, *response.authority]
-        aliases = [r for r in records if (r.name, r.rdtype) == (name, dns.rdatatype.CNAME)]
-        if aliases:
-            name = aliases[0][0].target
-            continue
-        for record in records:
-            if record.rdtype == dns.rdatatype.SOA and name.is_subdomain(record.name):
-                return name, record.name
-        break
-    raise ProviderError(f"the DNS server {settings.server} has no zone for {name}")
-
-
-def _update(settings: DnsSettings, name: dns.name.Name, value: str, *, is_present: bool) -> None:
-    name, zone = _locate(settings, name)
-    update = dns.update.UpdateMessage(zone)
-    if is_present:
-        update.add(name, TTL_SECONDS, "TXT", value)
-    else:
-        update.delete(name, "TXT", value)
-    if code := _ask(settings, update).rcode():
-        raise ProviderError(
-            f"the DNS server {settings.server} answered {dns.rcode.to_text(code)} to the update of "
-            f"{name} with the key {settings.key_name}"
-        )
+    # A provider may allow no shorter TTL than that of the names.
+    ttl_seconds = settings.ttl_seconds if settings.provider else TTL_SECONDS
+    with open_records(settings, name, ttl_seconds, follows_alias=True) as records:
+        (records.add if is_present else records.remove)("TXT", value)
 
 
 def _run_hook(hook: str, *arguments: str) -> None:

@@ -4,10 +4,11 @@ import pytest
 from cryptography.hazmat.primitives import serialization
 
 from manager.certificates import privateca, schedule
+from manager.certificates.dnssettings import read_tsig_key
 from manager.certificates.hosts import certificate_statuses, host_certificates, sources_of
 from manager.certificates.reports import certificate_checks
 from manager.certificates.schedule import renewal_time
-from manager.certificates.settings import changed_settings, read_tsig_key
+from manager.certificates.settings import changed_settings
 from manager.certificates.supplied import read_supplied
 from manager.control import proxy
 from manager.controllers.certificates.acmeclient import retry_after
@@ -140,10 +141,10 @@ def test_settings_are_kept_or_implied():
         ({"directory": "https://me:hunter2@ca.test/"}, "https://"),
         ({"directory": "https://[ca.test"}, "https://"),
         ({"certificate_authority": "hunter2"}, "not a PEM"),
-        ({"challenge": "dns"}, "needs --dns-server"),
+        ({"challenge": "dns"}, "needs --dns-provider"),
         ({"external_account": "hunter2"}, "KEY_ID:HMAC_KEY"),
         ({"dns": DnsChange(hook="hook.sh")}, "absolute path"),
-        ({"dns": DnsChange(hook="/h", server="ns")}, "not both"),
+        ({"dns": DnsChange(hook="/h", server="ns")}, "only one of"),
         ({"dns": DnsChange(hook="/h", wait_seconds=1e9)}, "from 0 to"),
         ({"dns": DnsChange(server="ns")}, "needs a TSIG key"),
         ({"dns": DnsChange(server="ns", key="hunter2")}, "tsig-keygen"),

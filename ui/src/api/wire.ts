@@ -534,6 +534,14 @@ export interface Dismissal {
   ExpiresAt: string;
 }
 
+export interface DnsName {
+  Name: string;
+  Addresses: string[];
+  TtlSeconds: number;
+  IsPending: boolean;
+  HasFailed: boolean;
+}
+
 export interface Domain {
   Domain: string;
   Collection: string;
@@ -736,6 +744,7 @@ export interface IssuerInfo {
   DnsKeyName: string;
   DnsHook: string;
   DnsWaitSeconds: number;
+  DnsProvider: string;
 }
 
 export interface Job {
@@ -1077,6 +1086,8 @@ export interface Proxy {
   AccessLog: boolean;
   Issuer: IssuerInfo;
   Nodes: ProxyNode[];
+  DnsNames: DnsName[];
+  DnsProblems: string[];
   ForwardedFrom: string[];
 }
 

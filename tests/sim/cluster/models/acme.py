@@ -23,6 +23,8 @@ from josepy.b64 import b64decode, b64encode
 
 from manager.controllers.certificates import acmeclient, dns01, program
 from manager.controllers.certificates.messages import Job, Ordered
+from manager.controllers.dnsnames import jobs, messages, rfc2136
+from manager.controllers.dnsnames import program as dns_program
 from pki.chain import to_pem
 from proto.world import get_world
 from tests.sim.cluster.models import requesting
@@ -73,20 +75,33 @@ async def _run_client(process):
         task.cancel()
 
 
-PROGRAMS = {program.__name__: _run_client}
+async def _run_dns_client(process):
+    job = msgspec.json.decode(await process.input.readline(), type=messages.Job)
+    process.write(msgspec.json.encode(await run_blocking(lambda: jobs.do_job(job))) + b"\n")
+
+
+PROGRAMS = {program.__name__: _run_client, dns_program.__name__: _run_dns_client}
+
+
+def _type_of(value):
+    return "AAAA" if ":" in value else "A" if "." in value else "TXT"
 
 
 class Zone:
-    """The TXT records, as pairs of name and value. RFC 2136 or a user's hook changes them."""
+    """The records, as pairs of name and value. RFC 2136 or a user's hook changes them.
+
+    `on_change` is called after each change.
+    """
 
     def __init__(self, loop):
-        self.records, self.outage = set(), Outage(loop)
+        self.records, self.outage, self.on_change = set(), Outage(loop), lambda: None
 
     async def _change(self, name, value, *, is_added):
         await asyncio.sleep(requesting.LINK_SECONDS)
         if await self.outage.refuses():
             return False
         (self.records.add if is_added else self.records.discard)((name, value))
+        self.on_change()
         return True
 
     def run_hook(self, command, **_options):
@@ -96,11 +111,16 @@ class Zone:
     def answer(self, _settings, message):
         response = dns.message.make_response(message)
         if not isinstance(message, dns.update.UpdateMessage):
-            zone = message.question[0].name.split(3)[1]
+            name, kind = message.question[0].name, message.question[0].rdtype.name
+            if values := [
+                v for n, v in sorted(self.records) if (n, _type_of(v)) == (str(name), kind)
+            ]:
+                response.answer.append(dns.rrset.from_text(name, 1, "IN", kind, *values))
+            zone = name.split(3)[1]
             response.authority.append(dns.rrset.from_text(zone, 1, "IN", "SOA", ". . 1 1 1 1 1"))
             return response
         (change,) = message.update
-        name, value = str(change.name), change[0].strings[0].decode()
+        name, value = str(change.name), change[0].to_text().strip('"')
         if not wait_for(lambda: self._change(name, value, is_added=not change.deleting)):
             response.set_rcode(dns.rcode.SERVFAIL)
         return response
@@ -132,7 +152,8 @@ class Authority:
         with (
             requesting.serve_requests({NAME}, self._handle),
             mock.patch.multiple(acmeclient, time=requesting, _clock=self._clock),
-            mock.patch.multiple(dns01, _ask=self.zone.answer, subprocess=programs),
+            mock.patch.object(dns01, "subprocess", programs),
+            mock.patch.object(rfc2136, "_ask", self.zone.answer),
         ):
             yield
 

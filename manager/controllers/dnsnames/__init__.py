@@ -1,0 +1,1 @@
+"""Keeps the records of DNS names at a provider or a name server."""

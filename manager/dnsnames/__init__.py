@@ -1,0 +1,1 @@
+"""Decides which addresses the DNS names of a cluster have."""
