@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import posixpath
 import stat
-from collections.abc import Callable, Collection, Iterable
+from collections.abc import Callable, Collection, Iterable, Iterator
 from dataclasses import dataclass, field
 from functools import partial
 from pathlib import PurePosixPath
@@ -207,21 +207,24 @@ class _Planner:
             targets = (*source.targets, *(at for name, at in known if name not in self._deployed))
             if mount.kind == FILES or not any(map(is_server_target, targets)):
                 continue
-            users, found[path] = self._table.list_users(mount), set()
-            for parent in list_parents(self._sources, path) if users else ():
-                had = {service for service, _ in self._stored.uses.get(parent.name, ())}
-                inner = posixpath.relpath(path, parent.path)
-                has = {
-                    use.service
-                    for use in parent.uses
-                    for mounts in [self._plan.manifest["services"][use.service]["volumes"]]
-                    if all(m.get("target") != posixpath.join(use.target, inner) for m in mounts)
-                }
-                found[path] |= (had & has).intersection(self._stored.services) - users
+            is_running = bool(self._table.list_users(mount)) and path not in self._chooser.holders
+            found[path] = set(self._list_without(source, known) if is_running else ())
             for service in sorted(found[path]):
                 remedy = f"to give it that folder, run `swarm service rm {self._stack}_{service}`"
                 self._warn(source, f"service {service} does not see it; {remedy} and deploy again")
         return found
+
+    def _list_without(self, source: Source, known: Collection[tuple[str, str]]) -> Iterator[str]:
+        """Yield the services that have a folder around a path, and nothing at the path's place."""
+        for parent in list_parents(self._sources, source.path):
+            inner = posixpath.relpath(source.path, parent.path)
+            for service, target in self._stored.uses.get(parent.name, ()):
+                place = posixpath.join(target, inner)
+                is_same = any(use[:2] == (service, target) for use in parent.uses)
+                if is_same and service in self._stored.services and (service, place) not in known:
+                    mounts = self._plan.manifest["services"][service]["volumes"]
+                    if all(mount.get("target") != place for mount in mounts):
+                        yield service
 
     def _explain(self, error: OSError | InvalidError) -> str:
         if isinstance(error, InvalidError):

@@ -87,7 +87,9 @@ class Copy:
         self.use("fourth")
         self.roll_back()
         self.report("rolled back")
-        services = dict(self.project["services"])
+        services, name = dict(self.project["services"]), self.project["edit"][0]
+        if "changes" in self.project:  # A rollback leaves the edit in the project's folder.
+            write_files(self.folder, {name: self.project["files"][name]})
         for step, change in self.project.get("changes", {}).items():
             if change.get("down"):
                 self.clean_up()

@@ -12,8 +12,10 @@ from proto.objects import (
     Mount,
     NetworkAttachmentConfig,
     NetworkSpec,
+    ProjectMount,
     SecretReference,
     StackProject,
+    VolumeContent,
 )
 from proto.parsing.names import NAMESPACE_LABEL
 from tests.unit.access.conftest import BANK, SHOP, replace, spec_of
@@ -153,3 +155,19 @@ async def test_project_does_not_start_without_its_data_in_another_collection(wor
     with pytest.raises(InvalidError, match=f"deploy with --collection {SHOP}"):
         await deploy(world, "bob", wanted)
     await deploy(world, "bob", wanted, SHOP)
+
+
+async def test_table_of_a_removed_project_stays_in_its_collection(world):
+    """Another team's stack of that name begins without it."""
+    spec = spec_of(
+        "shop_db", labels={NAMESPACE_LABEL: "shop"}, mounts=(Mount(source="v", target="/d"),)
+    )
+    project = StackProject(mounts=(ProjectMount("./private", "volume", "v"),))
+    alice = world.as_("alice")
+    wanted = Deployment(stack="shop", services=(WantedService(spec),), project=project)
+    await alice.stacks.deploy(wanted, Origin())
+    row = LocalVolume("w1/v", name="v", collection=SHOP, content=VolumeContent.DATA)
+    await world.store.update(lambda tx: tx.create(row))
+    await alice.services.remove("shop_db")
+    found = [world.as_(name).stacks.inspect_project("shop") for name in ("alice", "bob")]
+    assert [stored.uses for stored in found] == [{"./private": [("db", "/d")]}, {}]

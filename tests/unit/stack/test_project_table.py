@@ -105,7 +105,7 @@ async def test_service_of_another_profile_must_get_a_new_volume_too(cluster):
 
 async def test_running_service_of_an_earlier_release_stays_without_a_database(cluster, monkeypatch):
     """That release has stored no uses, and has left such a folder out."""
-    services = {"app": [".:/app"], "db": [f"./data:{DATABASE}"]}
+    services = {"app": [".:/app"], "db": [f"./data:{DATABASE}", ".:/all:ro"]}
 
     def set_level(level):
         return cluster.world.store.update(
@@ -114,7 +114,7 @@ async def test_running_service_of_an_earlier_release_stays_without_a_database(cl
 
     present = cluster.world.view.feature_level
     with monkeypatch.context() as patch:
-        left_out = {str(cluster.project / "data"): {"app"}}
+        left_out = {str(cluster.project / "data"): {"app", "db"}}
         patch.setattr(planning._Planner, "_find_databases", lambda _: left_out)
         await set_level(PREVIOUS_LEVEL)
         await cluster.up(services)
@@ -122,7 +122,7 @@ async def test_running_service_of_an_earlier_release_stays_without_a_database(cl
     await set_level(present)
     specs = list_specs(cluster)
     plan = await cluster.up(services)
-    assert (list_specs(cluster), "app does not see it" in plan.warnings[-1]) == (specs, True)
+    assert (list_specs(cluster), "db does not see it" in plan.warnings[-1]) == (specs, True)
     await cluster.down()
     await cluster.up(services)
     assert cluster.look("app", "/app/data") == {"rows": "outdated"}

@@ -64,6 +64,8 @@ class Up(Feature):
             "web": ["./page:/page:ro", "./site:/site"],
             "db": ["./page:/page:ro", "./data:/store", "/anonymous"],
         }
+        if int(edition) % 3 == 2:  # A part of the writable folder, with its uploads.
+            mounts["web"].append("./site/uploads:/uploads:ro")
         (self._folder / "site/index").write_text(edition)
         services = {name: common | {"volumes": volumes} for name, volumes in mounts.items()}
         (self._folder / "page").write_text(f"private-{edition}")
@@ -96,7 +98,8 @@ class Up(Feature):
                 self.cluster.attempt(host, f"up -d --resolve-image never {files} -p up web")
         elif edition == "write":
             for site in self._list_sites()[:1]:
-                self._uploads.append(site / f"upload-{len(self._uploads)}")
+                self._uploads.append(site / "uploads" / str(len(self._uploads)))
+                self._uploads[-1].parent.mkdir(exist_ok=True)
                 self._uploads[-1].write_text("kept")
         else:
             self._editions.add(edition)
@@ -124,8 +127,9 @@ class Up(Feature):
             if (index := (site / "index").read_text()) not in self._possible:
                 yield f"the writable folder has edition {index}, not {sorted(self._possible)}"
             for upload in self._uploads:
-                if not (site / upload.name).exists() and upload.parts[-4] not in self._left:
-                    yield f"{upload.name} is neither in the task's folder nor reported"
+                is_there = (site / "uploads" / upload.name).exists()
+                if not is_there and upload.parts[-5] not in self._left:
+                    yield f"upload {upload.name} is neither in the task's folder nor reported"
 
     def summarize(self, _manager):
         return sorted(
