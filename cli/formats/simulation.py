@@ -34,6 +34,11 @@ def summary(forecast: Mapping[str, Any]) -> str:
         f"pending: {one['Reason']}"
         for one in forecast["Waiting"]
     ]
+    lines += (
+        f"{one['Name']} would fail over, and lose up to {one['LossSeconds']:g}s of writes."
+        for one in forecast["Tasks"]
+        if one.get("LossSeconds")
+    )
     if not forecast["IsSettled"]:
         lines.append("The cluster would not converge within an hour.")
     elif forecast["Tasks"] or forecast["Seconds"]:

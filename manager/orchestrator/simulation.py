@@ -58,6 +58,9 @@ STOP_SECONDS = 0.1
 GRACE_SECONDS = 10.0
 KILLED_EXIT_CODE = 137
 
+type FailOver = Callable[[Transaction, NodeID, frozenset[NodeID]], None]
+"""Moves the replicated volumes of a lost node, given all nodes that are killed."""
+
 
 class Arrival(msgspec.Struct, frozen=True):
     """A task that would be given to a node.
@@ -94,12 +97,14 @@ class Forecast(msgspec.Struct, frozen=True):
         seconds: after how long the last task has changed. The completion of a task that ran before
             the change does not count, but whatever starts because of it does.
         is_settled: whether nothing would change any more after that.
+        killed: the nodes that have died.
     """
 
     arrivals: tuple[Arrival, ...]
     shortages: tuple[Shortage, ...]
     seconds: float
     is_settled: bool
+    killed: frozenset[NodeID] = frozenset()
 
 
 class _Pace(msgspec.Struct, frozen=True):
@@ -117,8 +122,11 @@ class Simulation:
         view: the state at the present moment.
     """
 
-    def __init__(self, view: View, *, now: float, rng: random.Random) -> None:
+    def __init__(
+        self, view: View, *, now: float, rng: random.Random, fail_over: FailOver = lambda *_: None
+    ) -> None:
         """Begin with the state after the user's changes, at `now` (seconds since the epoch)."""
+        self._fail_over = fail_over
         self.view = self._first_view = view
         self._began = self._now = now
         self._rng = rng
@@ -200,6 +208,7 @@ class Simulation:
         tx = Transaction(self.view, self._now)
         status = msgspec.structs.replace(node.status, state=NodeState.DOWN)
         tx.update(msgspec.structs.replace(node, status=status, down_since=self._now))
+        self._fail_over(tx, node.id, self._silent)
         self.view = tx.to_view()
         self._nodes = Nodes(self.view.nodes)
         self._mark_all()
@@ -398,7 +407,9 @@ class Simulation:
         is_settled = not self._dirty and not any(
             self._is_awaited(what, has_shortages=bool(shortages)) for _, _, what in self._queue
         )
-        return Forecast(arrivals, shortages, self._changed_at - self._began, is_settled)
+        return Forecast(
+            arrivals, shortages, self._changed_at - self._began, is_settled, self._silent
+        )
 
 
 def _start_seconds(tasks: Iterable[Task]) -> float:

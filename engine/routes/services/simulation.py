@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import random
 import threading
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from typing import TYPE_CHECKING
 
 import msgspec
@@ -24,6 +24,7 @@ from engine.gate.visibility import Visibility, visibility_of
 from engine.http.requests import CLOCK, backend_of, json_response
 from engine.routes.services.services import SERVICE_IN_QUERY
 from manager.store import View
+from manager.store.volumes.replicated.rows import list_mounted
 from proto.errors import InvalidError, ResourceExhaustedError
 from proto.ids import NodeID, ServiceID
 from proto.system.pacing import Breaks
@@ -40,12 +41,16 @@ _only_one = threading.Lock()
 
 
 class _WireArrival(msgspec.Struct, frozen=True, rename="pascal"):
-    """A task that a node would be given; `Seconds` is null if it would not run in an hour."""
+    """A task that a node would be given; `Seconds` is null if it would not run in an hour.
+
+    `LossSeconds` is the `max-loss` of the volumes that would fail over for it.
+    """
 
     name: str
     from_: str = msgspec.field(name="From")
     to: str
     seconds: float | None
+    loss_seconds: float | None = None
 
 
 class _WireShortage(msgspec.Struct, frozen=True, rename="pascal"):
@@ -99,8 +104,9 @@ async def simulate(request: web.Request) -> web.StreamResponse:
         try:
             view, killed = control.suppose(what)
             from manager.orchestrator.simulation import Simulation  # noqa: PLC0415 -- rarely used
+            from manager.replication.foresight import fail_over  # noqa: PLC0415 -- the same
 
-            simulation = Simulation(view, now=now, rng=rng)
+            simulation = Simulation(view, now=now, rng=rng, fail_over=fail_over)
             return simulation.run(killed, checkpoint=checkpoint), view
         finally:
             _only_one.release()
@@ -125,6 +131,13 @@ def _count(service: str, text: str) -> int:
     return count
 
 
+def _find_loss(view: View, service_id: ServiceID, killed: Collection[NodeID]) -> float | None:
+    service = view.services.get(service_id)
+    rows = list_mounted(view, service.spec.task) if service else ()
+    limits = (row.settings.max_loss_seconds for row in rows if row.owner in killed)
+    return max(filter(None, limits), default=None)
+
+
 def _to_wire(forecast: Forecast, view: View, visibility: Visibility) -> _WireForecast:
     services = {service.id: service.spec.name for service in view.services}
     nodes: Mapping[NodeID, str] = {node.id: node.name for node in view.nodes}
@@ -146,6 +159,7 @@ def _to_wire(forecast: Forecast, view: View, visibility: Visibility) -> _WireFor
                 from_=nodes.get(arrival.came_from, arrival.came_from),
                 to=nodes[arrival.node_id],
                 seconds=arrival.seconds,
+                loss_seconds=_find_loss(view, arrival.service_id, forecast.killed),
             )
             for arrival in arrivals
         ),

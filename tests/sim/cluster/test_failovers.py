@@ -39,6 +39,26 @@ def test_possible_loss_is_paged_once(fault, command, rules):
             assert "The fail-over of replica_data" in alert["Summary"] + alert["Affects"]
 
 
+@pytest.mark.parametrize("loss", ["5m", "none"])
+def test_simulation_predicts_whether_a_service_fails_over(loss):
+    """And it names the node."""
+    with open_cluster(2989) as cluster:  # It draws a single volume.
+        tell = Player(cluster).perform
+        tell("cluster 1 2 replica")
+        tell("replica n1 convert")
+        cluster.require("n1", "volume migrate replica_data n2")
+        cluster.require("n1", f"volume update -o max-loss={loss} replica_data")
+        cluster.wait(30)
+        said = cluster.require("n1", "simulate --kill n2")
+        rows = cluster.list("n1", "simulate --kill n2")
+        tell("after 0 unplug n2 for 900")
+        cluster.wait(60)
+        hosts = [container.host.name for container in cluster.list_running("replica_db")]
+        assert [row["To"] for row in rows if row["Name"].startswith("replica_db")] == hosts
+        assert ("lose up to 300s" in said, "replica_db: 1 task" in said) == (bool(hosts), not hosts)
+        assert bool(hosts) == (loss != "none")
+
+
 def test_unsent_writes_outlast_the_snapshot_of_an_update():
     """The owner fails while that snapshot has its last state, and the new owner lacks it."""
     with open_cluster(2989) as cluster:  # It draws a single volume.

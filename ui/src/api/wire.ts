@@ -93,6 +93,7 @@ export interface Arrival {
   From: string;
   To: string;
   Seconds: number | null;
+  LossSeconds: number | null;
 }
 
 export interface AuditNotice {
