@@ -229,7 +229,8 @@ def _play(site):
         database.host.machine.runtime._end(
             database.host.machine.runtime._containers[database.config.id], 1
         )
-        cluster.loop.after(plot.at + 10, setattr, site, "has_broken_database", False)
+        # With both backoffs, a longer outage would outlast the simulator's wait for a command.
+        cluster.loop.after(min(plot.at, 4) + 10, setattr, site, "has_broken_database", False)
     if plot.pause:
         cluster.loop.after(plot.visits_from, cluster.repeat, plot.pause, site.visit)
 
