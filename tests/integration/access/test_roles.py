@@ -12,6 +12,7 @@ import re
 import time
 from urllib.parse import quote
 
+import msgspec
 import pytest
 
 from engine.gate.route import Audience, Place
@@ -20,6 +21,7 @@ from engine.server.app import ROUTES
 from gotext.timestamps import rfc3339
 from lab.engine import EngineRefusedError
 from manager.access.actions import ADMIN_ONLY, GRANTABLE
+from proto.deployments.projects import WireStoredProject
 from proto.levels import FEATURE_LEVEL
 from proto.parsing.names import NAMESPACE_LABEL
 from tests.integration.access.teams import IMAGE, cluster_with_teams, grant
@@ -305,10 +307,7 @@ def world(tmp_path_factory):
 
 def is_empty(status, text):
     """Tell whether a response is an empty list. The referrers API may not return a 404."""
-    no_project = (
-        '{"Meaning":"","Origin":"","Mounts":[],"Volumes":[],"Binds":{},"RemovedVolumes":[],'
-        f'"ReadOnlyMounts":[],"Copies":{{}},"FeatureLevel":{FEATURE_LEVEL}}}'
-    )
+    no_project = msgspec.json.encode(WireStoredProject(feature_level=FEATURE_LEVEL)).decode()
     endings = ("[]", '"manifests":[]}', '[],"LastUsed":[],"RefusesHarm":true}', no_project)
     return status == 200 and text.endswith(endings)
 
