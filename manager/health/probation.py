@@ -14,6 +14,7 @@ from manager.proxy.reports import find_rollout
 from manager.store import View
 from manager.store.tasks.slots import is_wanted
 from manager.store.tasks.spec_versions import lasting_contents
+from proto.containers.archives import parse_archives
 from proto.objects import (
     NANOSECONDS,
     FailureCause,
@@ -165,7 +166,7 @@ def _is_heard(view: View, task: Task) -> bool:
 def _has_other_cause(view: View, service: Service, since: float) -> bool:
     """Tell whether something that a service needs has changed after it, or was down `since`."""
     previous = service.previous_spec
-    if previous is not None and with_contents(previous, lasting_contents(service)) != previous:
+    if previous is not None and with_contents(previous, _find_renewed(service)) != previous:
         return True
     created_at = find_creation(view, service)
     for other in _list_needed(view, service):
@@ -185,6 +186,16 @@ def _has_other_cause(view: View, service: Service, since: float) -> bool:
         if not _is_up(view, other, created_at if is_earlier else since):
             return True
     return False
+
+
+def _find_renewed(service: Service) -> dict[str, int]:
+    """Return the lasting contents. A deployment's configs and project files are its version."""
+    contents, container = lasting_contents(service), service.spec.task.container
+    if service.reverting_version != service.spec_version:
+        return contents
+    parts = {name for archive in parse_archives(container.labels) for name in archive.parts}
+    passwords = {ref.secret_id for ref in container.secrets if ref.secret_name not in parts}
+    return {key: number for key, number in contents.items() if key in passwords}
 
 
 def _list_needed(view: View, service: Service) -> Iterator[Service]:

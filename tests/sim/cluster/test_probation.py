@@ -22,6 +22,7 @@ from .models.edge import Edge
 from .play import Player
 
 SITE = "site.test"
+_TASK = "com.docker.swarm.task.id"
 VERSIONS = {
     "good": {},
     "broken": {"BROKEN": "1"},
@@ -351,6 +352,43 @@ def test_plot(plot):
 def test_version_that_gets_its_first_requests_after_the_canary_is_taken_back():
     """Its update is still going then."""
     check_plot(1212, Plot("broken", "stack deploy", pause=2, visits_from=0, replicas=2))
+
+
+@pytest.mark.parametrize(
+    ("keys", "is_taken_back"),
+    [
+        ({"volumes": ["./script:/script:ro"]}, True),
+        ({"volumes": ["./script:/script"]}, True),
+        ({"configs": ["script"]}, True),
+        ({"secrets": ["script"]}, False),
+    ],
+)
+def test_edited_file_is_a_new_version_but_a_new_password_is_not(keys, is_taken_back):
+    """The services are the same, and only the file has changed."""
+    with open_cluster(1) as cluster:
+        usual, versions = containers._Runtime._script, []
+
+        def script(runtime, config):
+            found = usual(runtime, config)
+            is_new = (
+                versions
+                and cluster.committed.tasks.get(config.labels[_TASK]).spec_version > versions[0]
+            )
+            return replace(found, run_seconds=15.0, exit_code=1) if is_new else found
+
+        files = {"script": {"file": "script"}}
+        services = {"web": {"image": "web:1", "restart": "always", **keys}}
+        text = json.dumps({"services": services, "configs": files, "secrets": files})
+        (file := cluster.root / "compose.yml").write_text(text)
+        with mock.patch.object(containers._Runtime, "_script", script):
+            Player(cluster).perform("cluster 1 0")
+            for content in ("good", "crashes"):
+                (cluster.root / "script").write_text(content)
+                cluster.require("n1", f"up --resolve-image never -c {file} shop")
+                versions += (service.spec_version for service in cluster.committed.services)
+                cluster.wait(120)
+        (service,) = cluster.committed.services
+        assert (service.spec_version == versions[0]) == is_taken_back
 
 
 def test_next_leader_knows_that_a_version_has_answered():
