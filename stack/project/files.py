@@ -209,10 +209,6 @@ class FilePlanner:
     def _fill_copy(self, source: Source, mount: WireMount, entries: list[Entry]) -> WireMount:
         family = source.volume
         state, read = self._stored.copies.get(family), partial(self._read, source)
-        if state is not None and not state.is_known and mount.parts:
-            reason = "its node does not say what tasks have written"
-            self._packing.warn(source, f"edits are NOT delivered, since {reason}")
-            return self._keep_stored(source, mount)
         for entry in entries:
             check_path(entry.name)
         ignored = self._list_ignored(source.path) if entries else None
@@ -228,6 +224,12 @@ class FilePlanner:
         others = editing.list_equivalents(entries, edits, ignored or (), state or CopyState())
         deployed = (other for other in others if self._is_deployed(source, mount, other))
         entries = next(deployed, edits.entries) if mount.volume else edits.entries
+        is_silent = state is not None and not state.is_known and mount.parts
+        if is_silent and not self._is_deployed(source, mount, entries):
+            raise InvalidError(
+                "its edits cannot arrive, since its node does not say what tasks have written: "
+                "bring that node back, restore the folder on another, or undo the edits"
+            )
         parts = self._pack(source, entries) if entries else []
         name = name_copy(family, b"".join(self._packing.contents[part] for part in parts))
         note = f"writable files ({measure_entries(entries)})"

@@ -31,8 +31,12 @@ def split_words(
         return word, ()
     services = survey_files(console, found, own)["services"]
     if word not in services:
-        if (near := did_you_mean(word, services)) and not _is_known(console, word):
-            console.warn(f"warning: this deploys the whole project as a new stack {word}{near}")
+        near = did_you_mean(word, services)
+        if near and not _is_known(console, word) and fetch_project(console, own)["Meaning"]:
+            raise CommandError(
+                f"no such service in the files: {word}{near}\nFor a second stack of this project, "
+                f"with empty data, run swarm up -p {word}"
+            )
         return word, ()
     if _is_known(console, word):
         raise CommandError(

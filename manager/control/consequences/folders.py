@@ -9,10 +9,11 @@ from collections.abc import Iterator
 
 from manager.control.consequences.change import Change
 from manager.store.stacks.folders import holds_data, select_mounted
+from manager.store.volumes.unwritten import find_written
 from proto.deployments.projects import HOST, contains_path
 from proto.objects import ProjectMount
 from proto.services.consequences import Consequence, Grade, Harm
-from proto.volumes.copies import name_place
+from proto.volumes.copies import find_family, name_place
 
 
 def find_left_folders(change: Change) -> Iterator[Consequence]:
@@ -40,7 +41,9 @@ def _judge(change: Change, row: ProjectMount, wanted: list[ProjectMount]) -> Ite
     lost = {use for use in uses if use[0] in present}
     known = {(other.source, name_place(other.place)) for other in change.folders if other.uses}
     noun = "the node's path" if row.kind == HOST else "volume"
-    text = f"the data of {row.source} stays in {noun} {row.place}"
+    stack = change.deployment.stack if change.deployment else ""
+    written = find_family(row.place) and find_written(change.before, stack, row.place)
+    text = f"the data of {row.source} stays in {noun} {written or row.place}"
     is_asked = bool(lost)
     for other in wanted:
         is_new = (other.source, name_place(other.place)) not in known

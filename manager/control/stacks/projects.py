@@ -261,9 +261,12 @@ def _find_outdated_services(
                 if contains_path(row.source, new.source) or (
                     not row.place and contains_path(new.source, row.source)
                 ):
+                    both = sorted({name, *deployed.intersection(use[0] for use in new.uses)})
+                    short = " ".join(key.removeprefix(f"{deployment.stack}_") for key in both)
                     yield (
                         f"service {name} mounts {row.source}, and would not see what tasks write "
-                        f"to {new.source}: deploy it too, with its profile or file, or remove it"
+                        f"to {new.source}: remove it, or deploy them together and with the files "
+                        f"of both, as by `swarm up --no-start {short}`"
                     )
 
 

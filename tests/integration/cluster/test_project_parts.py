@@ -49,7 +49,8 @@ def test_up_deploys_the_named_services_as_the_whole_files_describe_them(cluster,
     assert (shop.sh("bot", "echo -n $V"), shop.ps("Replicas")["extra"]) == ("v1", "2/2")
     shop.up("-p", "shop", "web")
     assert shop.sh("db", "echo -n $V") == "v2"
-    assert "did you mean web?" in shop("up", "db", "weeb", code=1)
+    for words in (["db", "weeb"], ["weeb"]):
+        assert "did you mean web?" in shop("up", *words, code=1)
 
     shop("stack", "env", "set", "bot", "A=b")
     assert "swarm up -p shop bot" in shop("up", "bot", code=1)

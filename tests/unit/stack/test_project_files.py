@@ -52,16 +52,18 @@ def test_files_of_an_earlier_release_stay_as_they_are(tmp_path):
 
 
 def test_a_paste_or_a_silent_node_keeps_the_files_and_their_keys(tmp_path):
-    """The services are the same as before."""
+    """The services are the same as before, and an edit is refused."""
     setup = "mkdir site; echo x > site/a; echo k > site/a.key; echo e > site/.env"
     first = plan(tmp_path, "./site:/x", setup=setup)
     assert (unpack(first)["/a.key"].size, "left out: .env" in first.warnings[0]) == (0, True)
     stored = remember(first)
     pasted = plan(tmp_path, "./site:/x", stored=stored, folder=TextFolder({}))
     stored = replace(stored, copies={find_family(first.mounts[0].volume): CopyState()})
-    silent = plan(tmp_path, "./site:/x", stored=stored, setup="echo y > site/a")
+    silent = plan(tmp_path, "./site:/x", stored=stored)
     assert pasted.manifest["services"] == silent.manifest["services"] == first.manifest["services"]
-    assert "NOT delivered" in silent.warnings[-1]
+    assert not silent.problems
+    (problem,) = plan(tmp_path, "./site:/x", stored=stored, setup="echo y > site/a").problems
+    assert "its edits cannot arrive" in problem
 
 
 def compare(state, texts, ignored=None, settled=None):
