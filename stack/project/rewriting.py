@@ -48,7 +48,7 @@ def rewrite_manifest(
         mounts = list(_list_mounts(name, service, inner, databases))
         rewritten = _rewrite_service(service, mounts, chosen, seeds, replaced)
         services[name] = _label_keys(rewritten, mounts, private)
-    used = {ref["source"] for service in services.values() for ref in service.get("secrets", ())}
+    used = {use.get("source") for keys in services.values() for use in keys.get("secrets", ())}
     for mount in chosen.values():
         for part in filter(used.__contains__, mount.parts):
             secrets[part] = {"name": part, "external": True}
