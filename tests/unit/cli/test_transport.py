@@ -329,7 +329,8 @@ def test_commands_import_little(tmp_path: Path) -> None:
             f"proto.{name}"
             for name in (
                 *("clock", "errors", "images", "images.references", "late"),
-                *("parsing", "parsing.units", "parsing.units.durations", "text"),
+                *("parsing", "parsing.units", "parsing.units.durations"),
+                *("sessions", "sessions.managerlist", "text"),
             )
         ]
     )
