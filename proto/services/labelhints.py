@@ -27,7 +27,7 @@ _NAMES = {
         "backup.restore backup.schedule volume.adopts volume.copy volume.origin volume.stay "
         "volume.writers"
     ),
-    "node": "builder drain.order",
+    "node": "builder drain.order public-address",
     "secret or config": "project.source versions.kept",
     "cluster": "outage.wait placement.strategy preemption rebalance.joined volume.trash",
 }
