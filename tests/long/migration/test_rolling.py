@@ -253,7 +253,7 @@ def test_manager_and_worker_go_back_meanwhile(site):
     """A container that is older than both changes reaches a new service."""
     site.install(m2=site.release, w1=site.release)
     assert '"sw_' not in "".join(site.list_rules("w1"))
-    site.create("later", "w1", "--publish=8081:80")
+    site.create("later", "w1", "--publish=8081:80", "--detach")  # The release gives no verdict.
     site.cluster.wait_for("http://node:8081/")
     fetch = ("exec", "web", "wget", "-qO-", f"http://{site.find_vip('later')}/")
     eventually(lambda: "hello" in site.cluster.swarm("m1", *fetch, check=False).stdout)
