@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from typing import NamedTuple
 
+from proto.databases.detection import DATABASE_PORTS
 from proto.objects import PortConfig, PortMode, Service, ServiceSpec
 from proto.routing.routes import Route, option_words, parse_routes, read_routes, split_routes
 from proto.services.choices import PUBLISH_ADDRESS
 from proto.services.portaddresses import read_addresses
-from proto.volumes.databases import DATABASE_PORTS
 
 LOGIN, ADDRESS = "requires a login (auth, forward-auth)", "checks the client's address (allow)"
 _OPTIONS = {"auth": LOGIN, "forward-auth": LOGIN, "allow": ADDRESS}

@@ -16,12 +16,12 @@ from manager.store.volumes.replicated.rows import find_mounted
 from manager.store.volumes.slots import has_run
 from manager.store.volumes.specs.anonymous_data import judge_left_data
 from proto.containers.archives import ARCHIVES_LABEL, parse_archives
+from proto.databases.detection import is_database_mount
 from proto.deployments.projects import is_folder_volume
 from proto.objects import Mount, ReplicatedMode, Service, ServiceSpec, VolumeContent
 from proto.parsing.names import NAMESPACE_LABEL, clean_target
 from proto.services.consequences import Consequence, Grade, Harm
 from proto.volumes.copies import name_place
-from proto.volumes.databases import is_database_mount
 from scheduler import volumes_on_nodes
 
 NO_DATA = frozenset({VolumeContent.EMPTY, VolumeContent.MISSING})

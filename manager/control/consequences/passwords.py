@@ -8,9 +8,9 @@ from manager.control.consequences.change import Change
 from manager.control.consequences.mounts import has_data
 from manager.store import View
 from proto.containers.variables import parse_variables
+from proto.databases.detection import FIRST_START_PASSWORDS, is_database_mount
 from proto.objects import ContainerSpec, Service, file_version_id
 from proto.services.consequences import Consequence, Grade, Harm
-from proto.volumes.databases import FIRST_START_PASSWORDS, is_database_mount
 
 
 def _read_secret(view: View, container: ContainerSpec, path: str) -> bytes | None:

@@ -10,6 +10,7 @@ from manager.store.services.overlap import starts_first
 from manager.store.volumes import rows
 from manager.store.volumes.replicated.rows import find_mounted, list_users
 from manager.store.volumes.specs.deployment import judge_leftover
+from proto.databases.detection import has_single_writer, is_database_mount, name_program
 from proto.objects import (
     Mount,
     ReplicatedMode,
@@ -22,7 +23,6 @@ from proto.parsing.names import NAMESPACE_LABEL
 from proto.services.choices import STOPPED, VOLUME_WRITERS
 from proto.services.consequences import Consequence, Grade, Harm
 from proto.volumes.bindlabels import normalize_path, overlaps
-from proto.volumes.databases import has_single_writer, is_database_mount, name_program
 from scheduler import suits
 
 

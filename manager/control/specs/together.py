@@ -23,6 +23,7 @@ from manager.store.volumes.paths import list_home_nodes
 from manager.store.volumes.replicated.rows import list_data_names, list_mounted
 from manager.store.volumes.rows import list_named
 from manager.store.volumes.slots import has_run
+from proto.databases.detection import is_database_mount
 from proto.ids import NodeID, ServiceID
 from proto.monitoring.checks import some_of
 from proto.objects import (
@@ -40,7 +41,6 @@ from proto.services.consequences import Consequence, Grade, Harm
 from proto.states import TaskState
 from proto.text import printable
 from proto.volumes.anonymous import has_named_volumes
-from proto.volumes.databases import is_database_mount
 from proto.volumes.hostpaths import (
     HOME_LABEL,
     PathReport,

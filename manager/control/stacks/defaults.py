@@ -80,7 +80,7 @@ def hold_image(
         return wanted, ""
     mounts = [m for m in old.mounts if m.keeps_writes]
     if mounts and only_databases:
-        from proto.volumes.databases import is_database_mount  # noqa: PLC0415 -- only with mounts
+        from proto.databases.detection import is_database_mount  # noqa: PLC0415 -- only with mounts
 
         mounts = [mount for mount in mounts if is_database_mount(old, mount)]
     if not mounts:

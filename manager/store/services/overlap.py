@@ -26,7 +26,7 @@ def has_exclusive_volume(spec: TaskSpec) -> bool:
     """Tell whether tasks mount a volume that only one of a slot may have."""
     if not spec.container.mounts:
         return False
-    from proto.volumes.databases import has_single_writer  # noqa: PLC0415 -- only with mounts
+    from proto.databases.detection import has_single_writer  # noqa: PLC0415 -- only with mounts
 
     return names_replicated_driver(spec) or any(
         mount.keeps_writes and has_single_writer(spec.container, mount)

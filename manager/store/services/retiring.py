@@ -105,7 +105,7 @@ def _shares_data(old: ServiceSpec, new: ServiceSpec, former: Service | None) -> 
     A new service needs them only after its migration, and once a task of it is prepared. The
     orchestrator waits for that.
     """
-    from proto.volumes.databases import has_single_writer  # noqa: PLC0415 -- only after a removal
+    from proto.databases.detection import has_single_writer  # noqa: PLC0415 -- only after a removal
 
     written = {m.source for m in old.task.container.mounts if m.source and m.keeps_writes}
     shared = {mount.source for mount in former.spec.task.container.mounts} if former else set()

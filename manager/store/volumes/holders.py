@@ -8,9 +8,9 @@ from manager.store.tables import View
 from manager.store.volumes import rows
 from manager.store.volumes.replicated.rows import is_up
 from proto.access.collections import is_within_any
+from proto.databases.detection import has_single_writer
 from proto.objects import RetiringService, Service, ServiceSpec, Task, ownership_of
 from proto.states import TaskState
-from proto.volumes.databases import has_single_writer
 
 
 def list_removed_holders(view: View, service: Service) -> Iterator[str]:

@@ -7,10 +7,10 @@ from collections.abc import Iterator
 from manager.store.tables import View
 from manager.store.volumes import rows
 from manager.store.volumes.replicated.rows import is_up
+from proto.databases.detection import has_single_writer
 from proto.ids import NodeID, TaskID
 from proto.objects import Service, ServiceSpec, Task, ownership_of
 from proto.states import TaskState
-from proto.volumes.databases import has_single_writer
 
 _Written = dict[tuple[str, str], bool]
 """By the type and source of a writable mount, whether it allows only one writer."""

@@ -10,6 +10,7 @@ from manager.store.tables import View
 from manager.store.tasks.spec_versions import amend_in_place
 from manager.store.transaction import Transaction
 from manager.store.volumes import anonymous, missing, rows
+from proto.databases.detection import is_database_path
 from proto.objects import (
     ContainerSpec,
     LocalVolume,
@@ -23,7 +24,6 @@ from proto.parsing.names import NAMESPACE_LABEL
 from proto.services.choices import KEEP_VOLUMES
 from proto.volumes.anonymous import INHERITED, SHARED, parse_adoptions
 from proto.volumes.copies import find_family, is_copy
-from proto.volumes.databases import is_database_path
 
 
 def settle_mounts(

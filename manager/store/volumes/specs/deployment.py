@@ -18,6 +18,7 @@ from manager.store.volumes.resolve import ServiceVolumes, name_usable_node
 from manager.store.volumes.sharing import list_nodes, list_peers, list_shared_data
 from manager.store.volumes.specs.anonymous_data import bind_adopted
 from manager.store.volumes.usage import format_last_use
+from proto.databases.detection import has_single_writer
 from proto.ids import NodeID
 from proto.monitoring.checks import some_of
 from proto.objects import (
@@ -28,7 +29,6 @@ from proto.objects import (
     VolumeContent,
     is_job,
 )
-from proto.volumes.databases import has_single_writer
 from scheduler import suits
 
 _NOTES_MAX = 10

@@ -1,0 +1,1 @@
+"""What Swarm knows of each database engine and its official image."""
