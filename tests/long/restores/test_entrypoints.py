@@ -15,10 +15,10 @@ from tests.integration.backups.conftest import (
     set_directory_target,
     wait_for,
 )
-from tests.long.restores import official
 from tests.long.restores.databases import START_SECONDS_MAX, read_recipe
-from tests.long.restores.official import MARIADB, MYSQL_8, MYSQL_9, POSTGRES_15, POSTGRES_18
 from tests.support import needs
+from tests.support.databases import images as official
+from tests.support.databases.images import MARIADB, MYSQL_8, MYSQL_9, POSTGRES_15, POSTGRES_18
 
 PASSWORD = 'it\'s a "$ecret" #1'
 HASH = "*89DF8EEC9A524A8C112D91F8759ABBCF85DC14E6"  # of the password `hashed`

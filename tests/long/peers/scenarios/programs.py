@@ -9,7 +9,7 @@ from pathlib import Path
 from lab.image import make_rootfs_tar
 from tests.long.application.images import make_image
 from tests.long.machines.environments import conda_program
-from tests.long.restores import official
+from tests.support.databases import images as official
 
 _NGINX_CONF = """user nginx;
 error_log stderr;

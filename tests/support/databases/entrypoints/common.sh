@@ -12,14 +12,14 @@ read_setting() {
   unset "$1_FILE"
 }
 
-# become USER DIRECTORY...: as root, give the directories to the user and start again as that user.
+# become USER DIRECTORIES ARGUMENT...: as root, give the directories to the user and start again as that user.
 become() {
-  user=$1
-  shift
-  mkdir -p "$@"
+  user=$1 directories=$2
+  shift 2
+  mkdir -p $directories
   if [ "$(id -u)" = 0 ]; then
-    chown -R "$user" "$@"
-    exec su -p "$user" -c "exec $0"
+    chown -R "$user" $directories
+    exec su -p "$user" -c 'exec "$0" "$@"' -- "$0" "$@"
   fi
 }
 

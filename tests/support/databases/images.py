@@ -1,6 +1,7 @@
 """Stand-ins for the official images of databases: real servers behind the scripts in `entrypoints`.
 
-Each has the paths, the `sh` and the client programs of its original.
+Each has the paths, the variables, the `sh` and the client programs of its original, and takes the
+same commands. To get one: `cluster.swarm(node, *write_image(POSTGRES_18, archive))`.
 """
 
 import subprocess
@@ -24,6 +25,7 @@ loose-mysqlx=OFF
 socket=/run/mysqld/mysqld.sock
 """
 _GNU = ("coreutils", "sed", "grep")
+_BUSYBOX = ("su", "cp", "mv", "rm", "ls", "mkdir", "chmod", "chown", "id", "env", "timeout", "sed")
 
 
 class Image(NamedTuple):
@@ -52,11 +54,11 @@ def _describe_mysql(version):
 
 POSTGRES_15 = Image(
     *("postgres:15-alpine", "postgres", "/var/lib/postgresql/data", "busybox", ("postgresql-15",)),
-    variables=("PGDATA=/var/lib/postgresql/data",),
+    variables=("PG_MAJOR=15", "PG_VERSION=15", "PGDATA=/var/lib/postgresql/data"),
 )
 POSTGRES_18 = Image(
     *("postgres:18", "postgres", "/var/lib/postgresql", "dash", ("dash", *_GNU)),
-    variables=("PGDATA=/var/lib/postgresql/18/docker",),
+    variables=("PG_MAJOR=18", "PG_VERSION=18", "PGDATA=/var/lib/postgresql/18/docker"),
     conda=("postgresql=18",),
     files=(
         *("bin/pg_*", "bin/postgres", "bin/psql", "bin/initdb"),
@@ -84,7 +86,7 @@ def _publish(entry):
 
 def write_image(image, archive):
     """Write the files of an image; return the command that imports them."""
-    scripts = {"srv/common.sh": "common.sh", "srv/entrypoint.sh": f"{image.user}.sh"}
+    scripts = {"srv/common.sh": "common.sh", "usr/bin/docker-entrypoint.sh": f"{image.user}.sh"}
     programs = {path: (ENTRYPOINTS / name).read_text() for path, name in scripts.items()}
     make_image(
         archive,
@@ -95,7 +97,8 @@ def write_image(image, archive):
     )
     path = "/usr/lib/postgresql/15/bin:/usr/sbin:/usr/bin:/bin"
     with tarfile.open(archive, "a") as tar:
-        for name, program in {"sh": image.shell, "su": "busybox"}.items():
+        applets = _BUSYBOX if image.shell == "busybox" else ("su",)
+        for name, program in ({"sh": image.shell} | dict.fromkeys(applets, "busybox")).items():
             link = tarfile.TarInfo(f"./bin/{name}")
             link.type, link.linkname = tarfile.SYMTYPE, program
             tar.addfile(link)
@@ -107,7 +110,8 @@ def write_image(image, archive):
                     tar.add(file, f".{file}", filter=_publish)
     changes = (
         *(f"ENV {variable}" for variable in (f"PATH={path}", *image.variables)),
-        *(f"VOLUME {image.volume}", 'CMD ["/srv/entrypoint.sh"]'),
+        *(f"VOLUME {image.volume}", 'ENTRYPOINT ["docker-entrypoint.sh"]'),
+        f'CMD ["{"postgres" if image.user == "postgres" else "mysqld"}"]',
         f"STOPSIGNAL {'SIGINT' if image.user == 'postgres' else 'SIGTERM'}",
     )
     return ("image", "import", *(f"--change={c}" for c in changes), str(archive), image.name)

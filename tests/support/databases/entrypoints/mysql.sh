@@ -17,7 +17,7 @@ if is_mariadb; then
   : "${MYSQL_RANDOM_ROOT_PASSWORD:=$MARIADB_RANDOM_ROOT_PASSWORD}"
   : "${MYSQL_ALLOW_EMPTY_PASSWORD:=$MARIADB_ALLOW_EMPTY_ROOT_PASSWORD}"
 fi
-become mysql /var/lib/mysql /run/mysqld
+become mysql "/var/lib/mysql /run/mysqld"
 draw_password() { head -c 16 /dev/urandom | md5sum | cut -c -32; }
 quote() { printf '%s' "$1" | sed "s/['\\\\]/&&/g"; }
 run_sql() { MYSQL_PWD=$MYSQL_ROOT_PASSWORD $client -uroot $MYSQL_DATABASE; }
