@@ -18,8 +18,16 @@ FEATURE_LEVEL = 21
 
 ADDITIONS = frozenset(
     {
+        "BackupEntry.chain",
+        "BackupEntry.log_position",
+        "BackupJob.moment",
+        "BackupJob.replays_log",
         "BackupKeys.is_successor",
         "BackupSet.access_digest",
+        "BackupSet.chains",
+        "BackupSet.has_slot",
+        "BackupSet.log_attempted_at",
+        "BackupSet.log_error",
         "BackupTarget.same_disk_nodes",
         "Cluster.dns",
         "Cluster.left_paths",
@@ -35,6 +43,7 @@ ADDITIONS = frozenset(
         "LeftPath",
         "LeftProject",
         "Listener.is_container",
+        "LogChain",
         "Node.unreachable",
         "NodeDescription.clear_peers",
         "NodeDescription.is_address_lost",

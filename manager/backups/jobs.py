@@ -7,6 +7,7 @@ from collections.abc import Collection, Iterator, Sequence
 
 from msgspec.structs import replace
 
+from manager.backups.chains import needs_base
 from manager.backups.drills.plans import list_companions
 from manager.backups.drills.schedule import list_due_drills, record_drill
 from manager.backups.moments import has_same_schedule, list_together
@@ -126,6 +127,7 @@ def has_missed(row: BackupSet, due_at: float, now: float) -> bool:
 def _choose_kind(row: BackupSet, due_at: float | None, now: float) -> str:
     # Without the cluster's state no volume could be found again, so the first is taken at once.
     is_first = row.id == CLUSTER_SET_ID and not row.attempted_at
+    is_first |= needs_base(row) and not row.error
     pause = compute_pause(row.failures - 1, RETRY_SECONDS_FIRST, RETRY_SECONDS_MAX)
     is_retry = bool(row.error) and now >= row.attempted_at + pause
     if due_at is not None and (is_first or is_retry or has_missed(row, due_at, now)):

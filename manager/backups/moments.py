@@ -109,7 +109,8 @@ def find_shared_backup(view: View, row: BackupSet) -> BackupEntry | None:
 def choose_recovery_backup(view: View, row: BackupSet) -> BackupEntry:
     """Return the backup that the restore of a whole cluster takes, of a set that has some."""
     usable = [entry for entry in row.entries if not entry.damage] or row.entries
-    return find_shared_backup(view, row) or find_last_good(usable) or usable[-1]
+    last = find_last_good(usable) or usable[-1]
+    return last if last.chain else find_shared_backup(view, row) or last
 
 
 def list_recovery_warnings(view: View) -> list[str]:
@@ -124,7 +125,8 @@ def list_recovery_warnings(view: View) -> list[str]:
                 f"it anyway, afterwards run swarm volume restore --id {last.id[:12]} {row.name}"
             )
         linked = _list_linked(view, row, list_sets_on(view, row.node_id), lambda r: r.id in chosen)
-        if row is linked[0] and len({chosen[other.id].taken_at for other in linked}) > 1:
+        moments = {(chosen[other.id].taken_at, chosen[other.id].chain) for other in linked}
+        if row is linked[0] and len(moments) > 1:
             warnings.append(
                 f"volumes {_join_names(linked)} on {row.node_name} are used together, but their "
                 "backups are from different moments"

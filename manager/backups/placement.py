@@ -117,6 +117,7 @@ def queue_awaited(tx: Transaction, group: Sequence[BackupSet], rng: random.Rando
             job = BackupJob(
                 id=new_id(rng), kind=RESTORE, entry_id=entry.id, node_id=node.id, name=row.name
             )
+            job = replace(job, replays_log=bool(entry.chain))
             queue_job(tx, tx.update(replace(row, destination=node.id, error="")), job)
 
 

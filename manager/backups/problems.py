@@ -5,8 +5,10 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from typing import NamedTuple
 
+from gotext.durations import human_duration
 from gotext.timestamps import rfc3339
 from manager.access.places import collection_of_service
+from manager.backups.chains import find_interval
 from manager.backups.coverage import find_unlisted, list_excluded
 from manager.backups.damage import describe_damage, list_damaged
 from manager.backups.drills.schedule import is_drilled
@@ -24,6 +26,7 @@ from manager.store.backup_sets import (
     is_trial,
 )
 from proto.ids import NodeID
+from proto.levels import FEATURE_LEVEL
 from proto.monitoring.checks import Check, some_of
 from proto.objects import BackupSet, StackSource
 from proto.objects.backups import CLUSTER_SET_ID
@@ -32,6 +35,8 @@ from proto.services.choices import UPDATE_POLL
 FAILED, LATE, INCONSISTENT = "backup-failed", "backup-late", "backup-inconsistent"
 UNVERIFIED, UNLISTED, AWAITED = "backup-damaged", "backup-missing", "restore-waiting"
 SAME_DISK, _DRILL_FAILED = "backup-same-disk", "drill-failed"
+_LAG_SECONDS = 60.0
+"""How far a log may lag, beyond two of its intervals."""
 TAKEOVER_ADVICE = "If the original is gone for good, run swarm backup-target takeover."
 
 
@@ -114,6 +119,7 @@ def find_set_problems(view: View, row: BackupSet, now: float) -> Iterator[Proble
     schedule = find_schedule(view, row)
     if schedule is None or is_read_only(view):
         return
+    yield from _find_lag(view, row, now, describe)
     due_at = schedule.latest(now - BACKUP_GRACE_SECONDS) or 0.0
     if row.error:
         summary = f"The backup of {row.title} has failed: {row.error}"
@@ -130,6 +136,29 @@ def find_set_problems(view: View, row: BackupSet, now: float) -> Iterator[Proble
         if row.prune_error.startswith("restic "):
             advice = "Run swarm backup-target verify, which repairs the repository."
         yield describe(FAILED, summary, advice, "The target keeps growing.")
+
+
+def _find_lag(
+    view: View, row: BackupSet, now: float, describe: Callable[..., Problem]
+) -> Iterator[Problem]:
+    """Say how far the stored log is behind its database, if that is too far."""
+    interval = find_interval(view, row)
+    reached_at = max((chain.reached_at for chain in row.chains), default=0.0)
+    is_current = view.feature_level == FEATURE_LEVEL
+    reason = row.log_error if is_current else "upgrade swarmd on all managers"
+    if (
+        not interval
+        or not (reached_at or reason)
+        or now - reached_at <= 2 * interval + _LAG_SECONDS
+    ):
+        return
+    summary = f"The log of {row.title} is not stored: {reason}"
+    if reached_at:
+        lag = f"{human_duration(now - reached_at).lower()}, since {rfc3339(int(reached_at))}"
+        summary = f"The stored log of {row.title} lags by {lag}" + (reason and f": {reason}")
+    advice = "Fix this. The log then catches up, or starts again with a new backup."
+    problem = describe(LATE, summary, advice, "A restore would lose the commits that it lacks.")
+    yield problem._replace(identity=f"log/{row.id}")
 
 
 def _find_storage_problems(

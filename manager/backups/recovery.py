@@ -47,7 +47,15 @@ from proto.objects import (
 from proto.objects.backups import CLUSTER_SET_ID
 from proto.volumes.backupwire import RecoveryPlan
 
-_RECORDED_FIELDS = ("entries", "record", "directory", "config_file", "key_file", "stored_bytes")
+_RECORDED_FIELDS = (
+    "entries",
+    "record",
+    "directory",
+    "config_file",
+    "key_file",
+    "stored_bytes",
+    "chains",
+)
 
 
 class Recovery(NamedTuple):
@@ -295,6 +303,7 @@ def _describe_volumes(
             where = "when a node joins that has no volume of this name"
         names |= set() if unfit else {row.name}
         taken = f"{rfc3339(int(entry.taken_at))}, {human_size(entry.size_bytes)}"
+        taken += ", and its log until the last stored commit" if entry.chain else ""
         kind, condition = ("path", ", if it is missing or empty") if row.is_bind else ("volume", "")
         steps.append(f"restore {kind} {row.name} of {row.node_name} ({taken}) {where}{condition}")
         if entry.damage:

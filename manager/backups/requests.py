@@ -8,9 +8,10 @@ from typing import NoReturn
 
 from msgspec.structs import replace
 
-from gotext.timestamps import rfc3339
+from gotext.timestamps import MOMENT_SECONDS_MAX, rfc3339
 from manager.access.actions import HOST_ACCESS, SCHEDULE
 from manager.access.rights import Rights, denial
+from manager.backups.chains import choose_base, find_log_end
 from manager.backups.jobs import (
     CANCELLED,
     end_job,
@@ -37,6 +38,7 @@ from manager.store.volumes.slots import find_bound_nodes
 from manager.store.volumes.unwritten import find_mounted_copy
 from proto.errors import ConflictError, InvalidError, NotFoundError, PreconditionError
 from proto.ids import NodeID, new_id
+from proto.levels import FEATURE_LEVEL
 from proto.objects import (
     BackupEntry,
     BackupJob,
@@ -161,6 +163,9 @@ def request_restore(
     row, entry, node = plan_restore(tx, rights, choice, node)
     name = choice.to or find_mounted_copy(tx, row.name, row.collection)
     job = BackupJob(id=job_id, kind=RESTORE, entry_id=entry.id, node_id=node.id, name=name)
+    if tx.feature_level == FEATURE_LEVEL:
+        is_alone = bool(choice.backup_id) and not choice.before
+        job = replace(job, replays_log=bool(entry.chain) and not is_alone, moment=choice.before)
     return _queue_for(tx, rights, "backup.restore", row, job)
 
 
@@ -270,10 +275,13 @@ def _choose_backup(
     on_node = [row for row in rows if _is_on(row, choice.node)]
     if choice.node and node is None and not on_node:
         raise NotFoundError("node", choice.node)
-    if choice.backup_id and choice.before:
-        raise InvalidError("specify either --id or --at, not both")
+    if not 0 <= choice.before < MOMENT_SECONDS_MAX:
+        raise InvalidError("the time of a restore must be between the years 1970 and 9999")
     if choice.backup_id:
-        return _find_entry(rows, choice)
+        row, named = _find_entry(rows, choice)
+        if choice.before and not (named.chain and named.taken_at <= choice.before):
+            raise InvalidError("specify either --id or --at, unless the backup's log has that time")
+        return row, named
     if on_node and node is not None and is_up(view, node.id):
         if lost := list_lost(view, rows, on_node):
             _refuse_namesakes([*lost, *on_node])
@@ -283,7 +291,7 @@ def _choose_backup(
     row = _choose_one(on_node or rows, choice.name, missing)
     if earlier := list_predecessors(rows, row):
         _refuse_namesakes([*earlier, row])
-    entry = find_last_good(row.entries, choice.before)
+    entry = choose_base(row, choice.before)
     if entry is None:
         until = f" from before {rfc3339(int(choice.before))}" if choice.before else ""
         until += " that is whole" if any(other.damage for other in row.entries) else ""
@@ -297,9 +305,11 @@ def _choose_backup(
 def _refuse_namesakes(rows: Sequence[BackupSet]) -> NoReturn:
     """Ask for the source, where `--node` may name the destination."""
     choices = "; ".join(
-        f"--id {entry.id[:12]} for that of {row.node_name}, from {rfc3339(int(entry.taken_at))}"
+        f"--id {entry.id[:12]}{f' --at {rfc3339(end)}' if end else ''} for that of "
+        f"{row.node_name}, from {rfc3339(int(end or entry.taken_at))}"
         for row in rows
         for entry in [find_last_good(row.entries) or row.entries[-1]]
+        for end in [find_log_end(row, entry)]
     )
     raise InvalidError(f"several volumes named {rows[0].name} have backups: add {choices}")
 
@@ -343,7 +353,7 @@ def request_removal(
     rows = [
         row
         for row in list_visible(tx, rights, choice.name)
-        if (row.entries or not row.is_present) and _is_on(row, choice.node)
+        if (row.entries or row.chains or not row.is_present) and _is_on(row, choice.node)
     ]
     if choice.backup_id:
         row, entry = _find_entry(rows, choice)

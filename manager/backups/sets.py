@@ -14,6 +14,7 @@ from manager.store.volumes.rows import list_templates
 from manager.store.volumes.slots import list_bound_users, list_current_users
 from proto.errors import InvalidError
 from proto.ids import NodeID, new_id
+from proto.levels import FEATURE_LEVEL
 from proto.objects import BackupSet, Node, Service
 from proto.objects.backups import CLUSTER_SET_ID, is_bind_name
 from proto.services.schedules import Schedule
@@ -80,7 +81,7 @@ def list_sets_on(view: View, node_id: NodeID) -> list[BackupSet]:
 
 def mark_gone(tx: Transaction, row: BackupSet) -> None:
     """Note that a volume does not exist any more. Its backups stay."""
-    if row.entries or row.foreign is not None or row.is_dirty:
+    if row.entries or row.chains or row.foreign is not None or row.is_dirty:
         tx.update(replace(row, is_present=False, error="", failures=0))
     else:
         tx.delete(BackupSet, row.id)
@@ -139,6 +140,8 @@ def record_volume(
     stopped = [user for user in row.users if user.service_id not in seen]
     users += list_current_users(tx, node.id, facts.name, stopped)
     row = describe_volume(row, node, facts)
+    if facts.has_slot and tx.feature_level == FEATURE_LEVEL:
+        row = replace(row, has_slot=True)
     tx.update(replace(row, users=tuple(users[:USERS_MAX]), containers=containers))
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from manager.controllers.context import Controller, Loop
 from manager.store import View
 from proto.objects import (
+    BackupSet,
     BackupTarget,
     CachedImage,
     CacheSettings,
@@ -26,6 +27,7 @@ from proto.objects import (
     VolumeOperation,
     VulnDatabase,
 )
+from proto.services.choices import BACKUP_CONTINUOUS_LABEL
 
 # ruff: noqa: PLC0415 -- see above
 
@@ -91,6 +93,16 @@ def _load_backups() -> Loop:
     from manager.controllers.backups.loop import keep_backups
 
     return keep_backups
+
+
+def _load_logs() -> Loop:
+    from manager.controllers.backups.shipping import keep_logs
+
+    return keep_logs
+
+
+def _has_logs(view: View) -> bool:
+    return any(r.has_slot or BACKUP_CONTINUOUS_LABEL in r.labels for r in view.table(BackupSet))
 
 
 def _load_replication() -> Loop:
@@ -204,6 +216,7 @@ NAMES = Controller("dns names", (IssuerSettings,), _load_names, is_needed=_has_n
 ALERTS = Controller("alerts", (Cluster,), _load_alerts)
 LOCAL_ALERTS = Controller("local alerts", (Cluster,), _load_local_alerts, is_leader_only=False)
 BACKUPS = Controller("backups", (BackupTarget,), _load_backups)
+LOGS = Controller("database logs", (BackupSet,), _load_logs, is_needed=_has_logs)
 REPLICATION = Controller("replication", (ReplicatedVolume, VolumeOperation), _load_replication)
 FOLLOWING = Controller("following volumes", (Service,), _load_following, is_needed=_has_moving)
 VOLUMES = Controller("volumes", (Node, LocalVolume), _load_volumes, is_needed=_has_volumes)
@@ -223,6 +236,6 @@ TAGS = Controller(
 CONTROLLERS = (
     *(IMAGES, REGISTRY, SCANNING, STORAGE, CACHE, CERTIFICATES),
     *(ALERTS, LOCAL_ALERTS, BACKUPS, REPLICATION, FOLLOWING, VOLUMES, SPREADING, GIT, TAGS),
-    *(ROLLOUTS, STATUSES, PATHS, REACHABILITY),
+    *(ROLLOUTS, STATUSES, PATHS, REACHABILITY, LOGS),
     *(RUNS, NAMES),
 )

@@ -19,6 +19,7 @@ from proto.objects.backups import (
     BackupKeys,
     BackupSet,
     BackupTarget,
+    LogChain,
     VolumeUser,
 )
 from proto.objects.causes import FailureCause, StopReason, UpdateCause, UpdateReport, WaitKind
@@ -296,6 +297,7 @@ __all__ = [
     "LeftProject",
     "Listener",
     "LocalVolume",
+    "LogChain",
     "ManagedCertificate",
     "ManagerStatus",
     "Membership",

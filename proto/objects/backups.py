@@ -110,6 +110,7 @@ class BackupEntry(Stored, frozen=True):
         damage, damaged_at: why it cannot be restored, and when a verification first found that.
         verified_at: when a verification, perhaps of a sample, last found no damage in it.
         read_at: when one last read all its data.
+        chain, log_position: the log that continues it, and how far that was stored when it began.
     """
 
     id: str
@@ -123,6 +124,32 @@ class BackupEntry(Stored, frozen=True):
     damaged_at: float = 0.0
     verified_at: float = 0.0
     read_at: float = 0.0
+    chain: str = ""
+    log_position: int = 0
+
+
+class LogChain(Stored, frozen=True):
+    """The stored log of one history of a database.
+
+    Attributes:
+        directory: the database's path in the volume.
+        image: that of its service when the chain began.
+        node_id: where its last part was read.
+        position, digest: its end, and the digest of the bytes before that.
+        reached_at: it has all commits until then.
+    """
+
+    id: str
+    system_id: int = 0
+    timeline: int = 0
+    segment_bytes: int = 0
+    major: int = 0
+    directory: str = ""
+    image: str = ""
+    node_id: NodeID = NodeID("")
+    position: int = 0
+    digest: str = ""
+    reached_at: float = 0.0
 
 
 class VolumeUser(Stored, frozen=True):
@@ -186,6 +213,9 @@ class BackupSet(Stored, frozen=True):
         stored_bytes: the repository's size after the last backup or prune; 0 if it is not known.
         recipient: only in a record: the public key for which that was written.
         containers: the names of the standalone containers that write to it.
+        chains: the logs of its database; the last one is being shipped.
+        log_attempted_at, log_error: when the last round of that began, and why it has failed.
+        has_slot: whether the database keeps its log for us.
     """
 
     id: str
@@ -230,6 +260,10 @@ class BackupSet(Stored, frozen=True):
     containers: tuple[str, ...] = ()
     # Of the state's set: who had which access in its last backup.
     access_digest: str = ""
+    chains: tuple[LogChain, ...] = ()
+    log_attempted_at: float = 0.0
+    log_error: str = ""
+    has_slot: bool = False
 
     @property
     def is_bind(self) -> bool:
@@ -259,6 +293,8 @@ class BackupJob(Stored, frozen=True):
         node_id, name: the volume that a restore fills. A backup has a `name` if a user has asked
             for this very path, whatever its size.
         message: its present step, or its result.
+        replays_log, moment: whether a restore goes on with the backup's log, and the time that was
+            asked for, or 0 for the newest state.
     """
 
     id: str
@@ -280,6 +316,8 @@ class BackupJob(Stored, frozen=True):
     done_bytes: int = 0
     total_bytes: int = 0
     interruption: Interruption | None = None
+    replays_log: bool = False
+    moment: float = 0.0
 
     @property
     def is_open(self) -> bool:

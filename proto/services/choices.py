@@ -375,6 +375,7 @@ VOLUME_STAY = Choice(
 BACKUP_LABEL = "swarm.backup"
 """This label of volumes and those below it are read in `proto/volumes/backuplabels.py`."""
 BACKUP_CHECK_LABEL = f"{BACKUP_LABEL}.check"
+BACKUP_CONTINUOUS_LABEL = f"{BACKUP_LABEL}.continuous"
 BACKUP_INCLUDE_LABEL, BACKUP_EXCLUDE_LABEL = f"{BACKUP_LABEL}.include", f"{BACKUP_LABEL}.exclude"
 """These two are labels of services and containers; see `proto/volumes/bindlabels.py`."""
 

@@ -23,7 +23,8 @@ _NAMES = {
     "container": "api.account api.socket devices gpus image.store ipc pid privileged uts "
     f"archives archives.writable run variables volumes.from volumes.keep {_FOR_BINDS}",
     "volume": (
-        "backup backup.check backup.dump backup.keep backup.max-pause backup.method "
+        "backup backup.check backup.continuous backup.dump backup.keep backup.max-pause "
+        "backup.method "
         "backup.restore backup.schedule volume.adopts volume.copy volume.origin volume.stay "
         "volume.writers"
     ),

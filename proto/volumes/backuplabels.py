@@ -8,7 +8,13 @@ from typing import NamedTuple
 
 from proto.errors import InvalidError
 from proto.parsing.units.durations import read_seconds
-from proto.services.choices import BACKUP_CHECK_LABEL, BACKUP_LABEL, Choice, backup_labels_in
+from proto.services.choices import (
+    BACKUP_CHECK_LABEL,
+    BACKUP_CONTINUOUS_LABEL,
+    BACKUP_LABEL,
+    Choice,
+    backup_labels_in,
+)
 from proto.services.schedules import Schedule
 from proto.text import did_you_mean, quoted
 
@@ -20,13 +26,14 @@ DUMP_LABEL, RESTORE_LABEL = f"{BACKUP_LABEL}.dump", f"{BACKUP_LABEL}.restore"
 LIMIT_LABEL = f"{BACKUP_LABEL}.max-pause"
 _LABELS = (
     *(ENABLED.label, METHOD.label, SCHEDULE_LABEL, KEEP_LABEL),
-    *(DUMP_LABEL, RESTORE_LABEL, LIMIT_LABEL, BACKUP_CHECK_LABEL),
+    *(DUMP_LABEL, RESTORE_LABEL, LIMIT_LABEL, BACKUP_CHECK_LABEL, BACKUP_CONTINUOUS_LABEL),
 )
 
 SCHEDULE_DEFAULT = "0 3 * * *"
 KEEP_DEFAULT = "within=24h,daily=7,weekly=4,monthly=6"
 PAUSE_SECONDS, STOP_SECONDS = 60.0, 600.0
 LIMIT_SECONDS_MAX = 86_400.0
+LOG_SECONDS, LOG_SECONDS_MIN, LOG_SECONDS_MAX = 60.0, 1.0, 3600.0
 KEPT_MAX = 500
 """How many backups of one volume are kept."""
 PERIODS = ("last", "hourly", "daily", "weekly", "monthly", "yearly")
@@ -49,6 +56,8 @@ class BackupPolicy(NamedTuple):
     limit_seconds: float
     dump_command: str
     restore_command: str
+    log_seconds: float
+    """How often the log of its database is shipped; 0 if it is not."""
 
 
 def parse_schedule(text: str) -> Schedule:
@@ -109,7 +118,26 @@ def parse_policy(labels: Mapping[str, str]) -> BackupPolicy:
         limit_seconds=_parse_limit(labels, method),
         dump_command=dump,
         restore_command=restore,
+        log_seconds=_parse_interval(labels, method),
     )
+
+
+def _parse_interval(labels: Mapping[str, str], method: str) -> float:
+    text = labels.get(BACKUP_CONTINUOUS_LABEL, "false")
+    if text == "false":
+        return 0.0
+    seconds = LOG_SECONDS if text == "true" else read_seconds(text)
+    if seconds is None or not LOG_SECONDS_MIN <= seconds <= LOG_SECONDS_MAX:
+        raise InvalidError(
+            f"the volume label {BACKUP_CONTINUOUS_LABEL} is {quoted(text)}: use true, false, or an "
+            "interval from 1s to 1h"
+        )
+    if method not in {PAUSE, STOP}:
+        raise InvalidError(
+            f"the volume label {BACKUP_CONTINUOUS_LABEL} needs the backup method pause or stop: a "
+            f"log cannot be replayed onto a backup by {method}"
+        )
+    return seconds
 
 
 def _parse_limit(labels: Mapping[str, str], method: str) -> float:

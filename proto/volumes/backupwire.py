@@ -84,6 +84,13 @@ class WireBackup(_Wire, frozen=True, kw_only=True):
     read_at: str = ""
 
 
+class WirePeriod(_Wire, frozen=True, kw_only=True):
+    """Each moment from `Start` to `End` can be restored, from a backup and its database's log."""
+
+    start: str
+    end: str
+
+
 class WireBackupSet(_Wire, frozen=True, kw_only=True):
     """The backups of one volume, or of the cluster, newest first.
 
@@ -103,6 +110,7 @@ class WireBackupSet(_Wire, frozen=True, kw_only=True):
     problems: tuple[str, ...]
     backups: tuple[WireBackup, ...]
     restored_at: str = ""
+    periods: tuple[WirePeriod, ...] = ()
 
 
 class WireBackupStatus(_Wire, frozen=True, kw_only=True):
@@ -176,9 +184,9 @@ class Coverage(_Wire, frozen=True, kw_only=True):
 class VolumeChoice(_Wire, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """Names a volume, and one of its backups by the beginning of its ID.
 
-    For a restore, `Before` chooses the last good backup until then, in seconds since the epoch;
-    `To` names another volume to fill; and `Node` is also where that happens. If that
-    volume exists, `Force` is needed.
+    For a restore, `Before` chooses the last good backup until then, in seconds since the epoch,
+    and its log is replayed until then; `To` names another volume to fill; and `Node` is also where
+    that happens. If that volume exists, `Force` is needed.
     """
 
     name: str

@@ -26,6 +26,7 @@ OWN_LOOPS = {
     "wait for one result, which a caller needs": [
         "backups/backends/outages:run",
         "backups/work:_ask_node",
+        "backups/work:_plan_replay",
         "backups/work:_wait_for_helper",
         "git/repository:check_out",
         "images/peers:ask_leader",

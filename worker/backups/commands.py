@@ -1,4 +1,4 @@
-"""Runs the dump, restore or check command of a volume in a task."""
+"""Runs a command for a volume in a task: a dump, restore, check, query or replay."""
 
 from __future__ import annotations
 
@@ -21,6 +21,8 @@ from worker.runtime.exec.descendants import kill_family, list_family
 
 _OUTPUT_SECONDS_MAX = 2.0
 """How long to wait for the last error output, which a process left behind may keep open."""
+_OUTPUT_BYTES_MAX = 1 << 16
+_BESIDE_APPLICATION = frozenset({"dump", "query"})
 _PIPE = re.compile(r"(?<!\|)\|(?!\|)")
 _WITH_PIPEFAIL = (
     'if (set -o pipefail) 2>/dev/null; then exec sh -c "set -o pipefail; $1"; fi; '
@@ -42,25 +44,26 @@ async def run_command(
     kind: str,
     text: str,
     transfer: Callable[[Execution], Awaitable[None]],
+    *,
+    user: str = "",
 ) -> None:
-    """Run a dump, restore or check command with `sh`, while `transfer` moves its data.
+    """Run a command with `sh`, while `transfer` moves its data.
 
     Raises:
         RuntimeFailedError: it has failed; the message has the last line of its error output.
     """
     is_restore, errors = kind == "restore", ErrorLines()
     command = await host.standalone.begin_command(
-        container, ExecCommand(build_argv(kind, text), has_input=is_restore)
+        container, ExecCommand(build_argv(kind, text), user=user, has_input=is_restore)
     )
     readers = [asyncio.create_task(errors.read(command.outputs["stderr"]))]
-    if kind != "dump":  # Checkers report what they find on either output.
+    if kind in {"restore", "check"}:  # Checkers report what they find on either output.
         output = ErrorLines() if is_restore else errors
         readers.append(asyncio.create_task(output.read(command.outputs["stdout"])))
 
     async def list_workers() -> list[int]:
-        # Only a dump shares its container with an application that serves others.
         members = await host.standalone.runtime.processes(container)
-        return list_family(command.pid, members) if kind == "dump" else members
+        return list_family(command.pid, members) if kind in _BESIDE_APPLICATION else members
 
     watching, code = asyncio.create_task(watch_processes(list_workers)), None
     try:
@@ -72,6 +75,21 @@ async def run_command(
         await asyncio.shield(_end_command(host, container, command, tasks, is_cut=code is None))
     if code:
         raise RuntimeFailedError(f"the {kind} command has exited with {code}: {errors.summarize()}")
+
+
+async def read_output(
+    host: Host, container: ContainerID, kind: str, text: str, user: str = ""
+) -> str:
+    """Return the end of what a command prints; raises as `run_command`."""
+    output = b""
+
+    async def read(command: Execution) -> None:
+        nonlocal output
+        while piece := await command.outputs["stdout"].read(_OUTPUT_BYTES_MAX):
+            output = (output + piece)[-_OUTPUT_BYTES_MAX:]
+
+    await run_command(host, container, kind, text, read, user=user)
+    return output.decode(errors="replace")
 
 
 async def _end_command(

@@ -8,15 +8,22 @@ connection, which begins with `Attach`.
 from __future__ import annotations
 
 from collections.abc import Mapping
+from typing import Annotated
+
+import msgspec
 
 from proto.channel.messages import Failed, Message, Progress, Text
-from proto.errors import SwarmError
+from proto.errors import RuntimeFailedError, SwarmError
 from proto.ids import TaskID
+from proto.objects import LogChain
 from proto.text import system_reason
+from worker.backups.logfiles import LogFile
 from worker.copying.messages import Inventory, ListVolumes, VolumeFacts
 from worker.runtime.api import RESTORE_PREFIX
 
 TOO_LARGE = "it has more than"
+_SEGMENT_SIZES = frozenset(1 << bits for bits in range(20, 31))
+_PATH_CHARACTERS_MAX = 1000
 
 
 class ReadMarker(Message, frozen=True):
@@ -55,6 +62,52 @@ class TakeBackups(Message, frozen=True):
     wanted: tuple[str, ...]
 
 
+class VolumeIdentity(msgspec.Struct, frozen=True):
+    """A volume as the leader knows it. Nodes of 0.4 know none of the orders that have this."""
+
+    name: str
+    created_at: float
+    collection: str
+
+
+class AskDatabase(Message, frozen=True):
+    """Asks for `DatabaseState`. The database then keeps its log from the chain's end on."""
+
+    volume: VolumeIdentity
+    chain: LogChain | None
+
+
+class ReadLog(Message, frozen=True):
+    """Asks for the `LogPiece` from the chain's end to `end`, if that task still has the volume."""
+
+    volume: VolumeIdentity
+    password: str
+    task_id: str
+    chain: LogChain
+    end: int
+    reached_at: float
+
+
+class DropSlot(Message, frozen=True):
+    """Lets the database stop keeping its log; the result is `Text`."""
+
+    volume: VolumeIdentity
+
+
+class Replay(msgspec.Struct, frozen=True, kw_only=True):
+    """The range of a chain to replay, until `moment` unless that is 0.
+
+    `path` is the database's in the task of `StartReplay`, and `options` are those of its server.
+    """
+
+    chain: LogChain
+    start: int
+    end: int
+    moment: float
+    path: str
+    options: tuple[str, ...]
+
+
 class RestoreBackup(Message, frozen=True, kw_only=True):
     """Fills a volume; the result is `Restored`. Repeating it with the same `job_id` does nothing.
 
@@ -67,6 +120,7 @@ class RestoreBackup(Message, frozen=True, kw_only=True):
         command: reads a dump; "" if the snapshot has files.
         subpaths: the directories to create for that command, each with the user of its service.
         must_be_new: whether an existing volume is an error. From `BIND_BACKUPS_LEVEL` on.
+        replay: the log that follows the snapshot. A node of 0.4 would ignore it.
     """
 
     job_id: str
@@ -81,6 +135,7 @@ class RestoreBackup(Message, frozen=True, kw_only=True):
     command: str
     subpaths: Mapping[str, str] = {}
     must_be_new: bool = False
+    replay: Replay | None = None
 
 
 class DrillBackups(Message, frozen=True):
@@ -115,6 +170,7 @@ class Answer(Message, frozen=True):
     """The leader has done what was asked for."""
 
     text: str = ""
+    files: tuple[tuple[LogFile, bytes], ...] = ()
 
 
 class Ping(Message, frozen=True):
@@ -150,6 +206,16 @@ class StartCheck(Message, frozen=True):
     """Asks for an idle task with the copies of a drill; the answer is its ID."""
 
 
+class FetchLog(Message, frozen=True):
+    """Asks for the next files of a replay, from a position on."""
+
+    position: int
+
+
+class StartReplay(Message, frozen=True):
+    """Asks for an idle task with the staging volume; the answer is its ID."""
+
+
 class StopHelper(Message, frozen=True):
     """Asks for the end of that task."""
 
@@ -168,12 +234,45 @@ class Snapshot(Message, frozen=True, kw_only=True):
 class Restored(Message, frozen=True):
     """The volume that was filled, and whether another one has its former content.
 
-    `is_skipped` if it is a path that has files, which stay as they are.
+    `is_skipped` if it is a path that has files, which stay as they are. `committed_at` is the time
+    of the last commit that was replayed.
     """
 
     volume: VolumeFacts
     has_former: bool
     is_skipped: bool = False
+    committed_at: Annotated[float, msgspec.Meta(ge=0, le=2**35)] = 0.0
+
+
+class DatabaseState(Message, frozen=True, kw_only=True):
+    """A database, as in `LogChain`, and the end of its log. `task_id` is "" if it was stopped."""
+
+    task_id: str
+    system_id: int
+    timeline: int
+    segment_bytes: int
+    major: int
+    directory: str
+    position: int
+
+    def check(self) -> None:
+        """Raise `RuntimeFailedError` unless PostgreSQL could have reported this."""
+        if not (
+            self.segment_bytes in _SEGMENT_SIZES
+            and 0 < self.position < 2**63
+            and 0 <= self.system_id < 2**64
+            and all(0 < number < 2**32 for number in (self.timeline, self.major))
+            and len(self.directory) < _PATH_CHARACTERS_MAX
+            and not {"", ".."} & set(self.directory.split("/"))
+        ):
+            raise RuntimeFailedError("the database has reported an invalid state")
+
+
+class LogPiece(Message, frozen=True):
+    """A file of the log, which is empty if nothing is new. `NO_DIGEST` means a broken chain."""
+
+    digest: Annotated[str, msgspec.Meta(pattern=r"^[0-9a-f]{16}\Z")]
+    content: bytes = b""
 
 
 class Drilled(Message, frozen=True):
@@ -197,11 +296,16 @@ Order = (
     | RestoreBackup
     | DiscardStaging
     | DrillBackups
+    | AskDatabase
+    | ReadLog
+    | DropSlot
 )
-Request = NeedRepository | StopTasks | StartHelper | StopHelper | ShareMounts | StartCheck
-Result = Inventory | Snapshot | Snapshots | Restored | Text | Drilled
+Request = (
+    NeedRepository | StopTasks | StartHelper | StopHelper | ShareMounts | StartCheck | StartReplay
+)
+Result = Inventory | Snapshot | Snapshots | Restored | Text | Drilled | DatabaseState | LogPiece
 FromLeader = Order | Attach | Answer | Ping
-FromNode = Progress | Request | Result | Failed
+FromNode = Progress | Request | FetchLog | Result | Failed
 
 
 def describe_failure(error: SwarmError | OSError) -> Failed:

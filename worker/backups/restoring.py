@@ -25,8 +25,9 @@ from worker.backups.changes import sync_volume
 from worker.backups.commands import run_command
 from worker.backups.holes import dig_holes
 from worker.backups.messages import RestoreBackup, StartHelper, StopHelper, name_staging_volume
+from worker.backups.replaying import replay_log
 from worker.backups.restic import Restic, copy_stream, count_written_bytes, restores_holes
-from worker.backups.session import LOOK_SECONDS, PROGRESS_SECONDS, Host, Session
+from worker.backups.session import PROGRESS_SECONDS, Host, Session
 from worker.backups.space import Destination, check_copy_fits, check_fit, watch_space
 from worker.copying.volumes import UNSCHEDULED, find_obstacle, find_volume
 from worker.runtime.api import Execution
@@ -36,13 +37,8 @@ from worker.volume.record import Volume
 
 async def discard_staging(host: Host, job_id: str) -> None:
     """Remove a job's staging volume once no task has it; former content in it is kept."""
-    await _wait_until_unused(host, name_staging_volume(job_id))
+    await host.wait_until_unused(name_staging_volume(job_id))
     await run_on_disk(partial(swapping.finish_swap, host.agent.volumes, job_id, host.clock.wall()))
-
-
-async def _wait_until_unused(host: Host, name: str) -> None:
-    while host.find_tasks(name):  # noqa: ASYNC110 -- several tasks
-        await asyncio.sleep(LOOK_SECONDS)
 
 
 def _find_destination(host: Host, order: RestoreBackup) -> Volume | None:
@@ -143,11 +139,16 @@ async def _show_writes(session: Session, restic: Restic, total_bytes: int) -> No
 async def _fetch_files(session: Session, restic: Restic, order: RestoreBackup) -> None:
     host = session.host
     staging = host.agent.volumes.create(
-        name_staging_volume(order.job_id), now=host.clock.wall(), labels=UNSCHEDULED
+        name_staging_volume(order.job_id),
+        now=host.clock.wall(),
+        labels=UNSCHEDULED,
+        collection=order.collection,
     )
     target = Path(staging.path).with_name("incoming")
     await fetch_snapshot(session, restic, order, target)
     _find_content(target).rename(staging.path)
+    if order.replay is not None:
+        session.committed_at = await replay_log(session, order, order.replay)
 
 
 async def fetch_snapshot(
@@ -219,4 +220,4 @@ async def _replay_dump(session: Session, restic: Restic, order: RestoreBackup) -
     )
     session.begin_step("stopping that task")
     await session.ask(StopHelper())
-    await _wait_until_unused(session.host, name_staging_volume(order.job_id))
+    await session.host.wait_until_unused(name_staging_volume(order.job_id))

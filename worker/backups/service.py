@@ -19,6 +19,7 @@ from disk import jobthread
 from proto.channel.messages import Message, Text
 from proto.channel.sockets import Channel
 from proto.clock import Clock
+from proto.databases.detection import is_database_path
 from proto.errors import SwarmError, UnavailableError
 from proto.objects import VolumeUser
 from proto.objects.backups import is_bind_name
@@ -29,12 +30,14 @@ from proto.volumes.copies import COPY_LABEL
 from worker.agent import Agent
 from worker.backups import messages as m
 from worker.backups.binds import describe_binds, list_untied
+from worker.backups.datadirectory import has_slot
 from worker.backups.disks import shares_disk
 from worker.backups.drilling import Drills
 from worker.backups.paths import restore_path
 from worker.backups.restic import find_missing_program
 from worker.backups.restoring import discard_staging, restore_backup
 from worker.backups.session import Attachment, Host, Session
+from worker.backups.shipping import ask_database, drop_slot, read_log
 from worker.backups.taking import take_backup, take_backups
 from worker.copying.messages import Inventory, ListVolumes, VolumeFacts
 from worker.copying.support import find_replica_obstacle
@@ -111,7 +114,7 @@ class VolumeBackups:
             return m.describe_failure(error)
         return results[0]
 
-    async def _carry_out(self, session: Session, order: m.Order) -> m.Result:  # noqa: PLR0911 -- one for each order
+    async def _carry_out(self, session: Session, order: m.Order) -> m.Result:  # noqa: C901, PLR0911, PLR0912 -- one for each order
         host = session.host
         match order:
             case ListVolumes():
@@ -135,9 +138,17 @@ class VolumeBackups:
                 async with self._lock(order.name), self._lock(m.name_staging_volume(order.job_id)):
                     volume = await restore_backup(session, order)
                 has_former = find_volume(host.agent.volumes, order.former_name) is not None
-                return m.Restored(_describe(volume, ()), has_former)
+                return m.Restored(
+                    _describe(volume, ()), has_former, committed_at=session.committed_at
+                )
             case m.DrillBackups():
                 return await self._drills.run(session, order)
+            case m.AskDatabase():
+                return await ask_database(host, order)
+            case m.ReadLog():
+                return await read_log(host, order)
+            case m.DropSlot():
+                return await drop_slot(host, order)
             case m.DiscardStaging():
                 async with self._lock(m.name_staging_volume(order.job_id)):
                     await discard_staging(host, order.job_id)
@@ -151,7 +162,14 @@ class VolumeBackups:
 
 async def _take_inventory(host: Host, order: ListVolumes) -> Inventory:
     volumes = await jobthread.begin(partial(_list_with_data, host))
-    inventory = _list_volumes(host, volumes)
+    databases = {
+        mount.source
+        for machine, mount in host.agent.list_volume_mounts()
+        if is_database_path(machine.assignment.spec.task.container, mount.target)
+    }
+    found = [volume for volume in volumes if volume.name in databases and not find_obstacle(volume)]
+    slots = await jobthread.begin(lambda: {v.name for v in found if has_slot(Path(v.path))})
+    inventory = _list_volumes(host, volumes, slots)
     if order.paths:
         untied = partial(list_untied, order.paths, host.state_dir)
         inventory = replace(inventory, untied=await jobthread.begin(untied))
@@ -186,7 +204,7 @@ def _is_unwritten_copy(volume: Volume) -> bool:
     return False
 
 
-def _list_volumes(host: Host, volumes: list[Volume]) -> Inventory:
+def _list_volumes(host: Host, volumes: list[Volume], slots: set[str]) -> Inventory:
     users: dict[str, set[tuple[str, int, str]]] = {}
     for machine, mount in host.agent.list_volume_mounts():
         task = machine.assignment.task
@@ -201,7 +219,8 @@ def _list_volumes(host: Host, volumes: list[Volume]) -> Inventory:
     def describe(volume: Volume) -> VolumeFacts:
         own = msgspec.convert(sorted(users.get(volume.name, ())), tuple[VolumeUser, ...])
         names = tuple(sorted(writers.get(volume.name, ())))
-        return replace(_describe(volume, own), replica_obstacle=obstacle, containers=names)
+        facts = replace(_describe(volume, own), has_slot=volume.name in slots)
+        return replace(facts, replica_obstacle=obstacle, containers=names)
 
     named = (
         volume

@@ -26,7 +26,15 @@ from worker.agent import Agent
 from worker.backups.activity import (
     Activity,
 )
-from worker.backups.messages import Answer, FromLeader, NeedRepository, Ping, Request, StopTasks
+from worker.backups.messages import (
+    Answer,
+    FetchLog,
+    FromLeader,
+    NeedRepository,
+    Ping,
+    Request,
+    StopTasks,
+)
 from worker.backups.restic import DIRECTORY, Restic
 from worker.backups.spool import Spool
 from worker.diskspace import MakeRoom, make_no_room
@@ -67,6 +75,11 @@ class Host(NamedTuple):
             and not machine.status.state.is_terminal
         }
         return list(found.values())
+
+    async def wait_until_unused(self, name: str) -> None:
+        """Return when all tasks with a volume have ended."""
+        while self.find_tasks(name):  # noqa: ASYNC110 -- several tasks
+            await asyncio.sleep(LOOK_SECONDS)
 
     def find_standalone(self, name: str) -> list[ContainerSummary]:
         """Return the standalone containers with a volume that are up."""
@@ -111,6 +124,8 @@ class Session:
         self.host = host
         self.activity = Activity()
         self.leader_idle_seconds = 0.0
+        self.committed_at = 0.0
+        """The time of the last commit that this order has replayed."""
         self._channel = channel
         self._awaited = awaited
         self._answers: asyncio.Queue[Answer] = asyncio.Queue()
@@ -146,9 +161,13 @@ class Session:
         self._progress = Progress(self._progress.step, done_bytes, total_bytes)
 
     async def ask(self, request: Request) -> str:
+        """Return the text of the leader's answer."""
+        return (await self.request(request)).text
+
+    async def request(self, request: Request | FetchLog) -> Answer:
         """Return the leader's answer. If it refuses, it ends the connection."""
         await self._channel.send(request)
-        return (await self._answers.get()).text
+        return await self._answers.get()
 
     def open_restic(self, password: str, name: str = "") -> Restic:
         """Return the commands for the repository of this order, or of one of its volumes."""

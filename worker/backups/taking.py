@@ -33,6 +33,7 @@ from worker.backups.messages import (
     Snapshots,
     TakeBackup,
     TakeBackups,
+    VolumeIdentity,
     describe_failure,
 )
 from worker.backups.restic import VANISHED, Outcome, Restic, copy_stream
@@ -58,7 +59,7 @@ async def take_backup(session: Session, order: TakeBackup) -> Snapshot:
         SwarmError: there is no snapshot that may count.
     """
     host = session.host
-    content = _find_content(host, order)
+    content = find_content(host, order)
     if (most := order.size_bytes_max) and await run_on_disk(partial(is_larger, content, most)):
         raise ConflictError(f"{TOO_LARGE} {human_size(most)}, and nobody has agreed to that")
     restic, now = session.open_restic(order.password), host.clock.wall()
@@ -101,9 +102,9 @@ async def _save_replica(
     async with contextlib.AsyncExitStack() as stack:
         is_stopping = order.method == STOP
         async with session.stop_tasks(order.name) if is_stopping else contextlib.nullcontext():
-            now = host.clock.wall()
             with assume_progress():
                 path = await stack.enter_async_context(host.agent.gate().read_state(replica_id))
+            now = host.clock.wall()  # A restore relies on there being nothing later in it.
         session.begin_step("reading a snapshot")
         # A write through a memory map need not change a file's times, so all files are read.
         outcome = await restic.save_directory(path, "", session.report)
@@ -115,7 +116,8 @@ def _find_replica_id(host: Host, order: TakeBackup) -> str:
     return "" if is_bind_name(order.name) else host.agent.volumes.inspect(order.name).replica_id
 
 
-def _find_content(host: Host, order: TakeBackup) -> Path:
+def find_content(host: Host, order: TakeBackup | VolumeIdentity) -> Path:
+    """Return the files that an order means, or raise `SwarmError` if they are not there."""
     if is_bind_name(order.name):
         return find_bind_content(order.name)
     volume = host.agent.volumes.inspect(order.name)
@@ -167,7 +169,7 @@ class _Reader:
     async def read_first(self) -> None:
         """Read a local volume while its tasks run."""
         host, clock = self._host, self._host.clock
-        self._path = _find_content(host, self.order)
+        self._path = find_content(host, self.order)
         self._replica_id = _find_replica_id(host, self.order)
         if self._replica_id:
             self.is_changed = True
@@ -199,7 +201,7 @@ class _Reader:
 
     async def check_interruptible(self) -> None:
         """Raise what would otherwise end the interruption for all volumes."""
-        _find_content(self._host, self.order)
+        find_content(self._host, self.order)
         if self.order.method == STOP:
             self._host.check_stoppable(self.order.name)
 
@@ -227,7 +229,7 @@ class _Reader:
             self._session.begin_step("reading a snapshot")
             await self._read("")  # All files, as in `_save_replica`.
         _check_complete(self._passes[-1], may_vanish=self.is_late or self.order.method == LIVE)
-        _find_content(self._host, self.order)
+        find_content(self._host, self.order)
         flaw = (
             f"its tasks resumed after {self.order.limit_seconds:g} s, before it was read: raise "
             f"the volume's label {LIMIT_LABEL}, or use a dump"

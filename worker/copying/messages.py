@@ -36,6 +36,8 @@ class VolumeFacts(msgspec.Struct, frozen=True, kw_only=True):
     """Why its node could not keep it as a replicated volume."""
     containers: tuple[str, ...] = ()
     """The names of the standalone containers that write to it."""
+    has_slot: bool = False
+    """Whether a database in it keeps its log for continuous backups."""
 
 
 class Inventory(Message, frozen=True):

@@ -7,6 +7,7 @@ from typing import Any
 
 from cli.commands import common
 from cli.commands.backupjobs import DETACH, follow_jobs, warn_of_omitted
+from cli.commands.backups.moments import describe_moment, parse_moment
 from cli.commands.images.repo import ago
 from cli.commands.project.locating import FILE, NAME
 from cli.commands.project.volumes import list_names, name_present
@@ -14,10 +15,7 @@ from cli.errors import CommandError
 from cli.output.views import Listing, Row
 from cli.parsing.flags import Flag, Flags
 from cli.program import Console, Spec
-from gotext.durations import since_to_instant
 from gotext.units import human_size
-from proto.errors import InvalidError
-from proto.parsing.units.durations import parse_seconds
 from proto.text import quoted
 from proto.volumes.backupwire import STATUS_PATH, VOLUMES_PATH
 
@@ -62,12 +60,13 @@ def _convert_backup(console: Console, row: Any, backup: Any) -> Row:
 
 def _convert_set(console: Console, row: Any) -> Row:
     last = next((b for b in row["Backups"] if not (b["Flaw"] or b.get("Damage"))), None)
+    newest = [period["End"] for period in row.get("Periods", ())[:1]]
     return {
         **row,
         "ID": row["Name"],
         "Volume": row["Name"],
         "Backups": len(row["Backups"]),
-        "Last": ago(console, last["TakenAt"]) if last else "never",
+        "Last": ago(console, max([last["TakenAt"], *newest])) if last else "never",
         "Size": human_size(last["Size"]) if last else "",
         "Restored": ago(console, row["RestoredAt"]) if row.get("RestoredAt") else "never",
     }
@@ -95,6 +94,9 @@ def _list(console: Console, flags: Flags, arguments: list[str]) -> None:
         by_set = ([_convert_backup(console, row, b) for b in row["Backups"]] for row in sets)
         rows = list(heapq.merge(*by_set, key=lambda row: str(row["TakenAt"]), reverse=True))
         common.show(console, flags, _BACKUPS, rows)
+        is_table = not (flags.text("format") or flags.is_on("quiet"))
+        for period in (period for row in sets if is_table for period in row.get("Periods", ())):
+            console.line(f"Any moment from {period['Start']} to {period['End']} can be restored.")
     for problem in (problem for row in sets for problem in row["Problems"]):
         console.warn(f"WARNING: {problem}")
     warn_of_omitted(console)
@@ -120,20 +122,6 @@ def _back_up(console: Console, flags: Flags, arguments: list[str]) -> None:
         warn_of_omitted(console)
 
 
-def _parse_moment(text: str, now: float) -> float:
-    try:
-        return now - parse_seconds(text)
-    except InvalidError:
-        try:
-            # The list shows whole seconds, and such a time includes its backup.
-            return float(since_to_instant(text, now)) + 0.999
-        except InvalidError, ValueError:
-            raise CommandError(
-                f"invalid --at {quoted(text)}: use an age such as 2h or 3d, or a time such as "
-                "2026-01-31T03:00:00Z"
-            ) from None
-
-
 def _choose_backup(flags: Flags, name: str) -> dict[str, object]:
     for flag in ("id", "to"):
         if flag in flags and not flags.text(flag):  # An unset variable must not widen the command.
@@ -150,17 +138,19 @@ def _choose_volume(console: Console, flags: Flags, reference: str, before: float
         for row in console.engine.get(VOLUMES_PATH, {"name": name})
         for backup in row["Backups"]
         if backup["ID"].startswith(flags.text("id"))
-        if not before or _parse_moment(backup["TakenAt"], console.now) < before + 1
+        if not before or parse_moment(backup["TakenAt"], console.now) <= before
     ]
     return max(found, default=("", names[0]))[1]
 
 
 def _restore(console: Console, flags: Flags, arguments: list[str]) -> None:
-    before = max(_parse_moment(flags["at"], console.now), 1.0) if "at" in flags else 0.0
+    before = max(parse_moment(flags["at"], console.now), 1.0) if "at" in flags else 0.0
     name = _choose_volume(console, flags, arguments[0], before)
     if flags.is_on("cancel"):
         _cancel(console, flags, "cancel", name)
         return
+    if before:
+        console.warn(f"Restoring {name} to {describe_moment(before)}")
     body = _choose_backup(flags, name) | {"Before": before, "To": flags.text("to")}
     _start(console, flags, "restore", body | {"Force": flags.is_on("force")})
 
@@ -193,7 +183,7 @@ LIST = Spec(
 RESTORE = Spec(
     _restore,
     (
-        Flag("at", "string", "Use the last good backup until an age (2h) or a time (default: now)"),
+        Flag("at", "string", "Restore the state of an age (10m) or a time (14:02) (default: now)"),
         Flag("cancel", "", "End a restore that runs or waits"),
         DETACH,
         Flag(

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from manager.alerts.messages import format_time
+from manager.backups.chains import list_periods
 from manager.backups.damage import find_condition, find_verified_at
 from manager.backups.problems import find_set_problems
 from manager.backups.sets import find_schedule, read_policy
@@ -13,7 +14,7 @@ from manager.store.interruptions.lifecycle import (
     is_awaited,
 )
 from proto.objects import BackupJob, BackupSet
-from proto.volumes.backupwire import WireBackup, WireBackupSet, WireJob
+from proto.volumes.backupwire import WireBackup, WireBackupSet, WireJob, WirePeriod
 
 
 def convert_set(view: View, row: BackupSet, now: float) -> WireBackupSet:
@@ -54,6 +55,10 @@ def convert_set(view: View, row: BackupSet, now: float) -> WireBackupSet:
         problems=tuple(problem.summary for problem in find_set_problems(view, row, now)),
         backups=tuple(backups),
         restored_at=format_time(row.restored_at),
+        periods=tuple(
+            WirePeriod(start=format_time(start), end=format_time(end))
+            for start, end in reversed(list_periods(row))
+        ),
     )
 
 

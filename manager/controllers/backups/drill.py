@@ -7,8 +7,10 @@ from collections.abc import AsyncIterator, Sequence
 from functools import partial
 from typing import override
 
+from msgspec.structs import replace
+
 from gotext.units import human_size
-from manager.backups import damage, jobs, tasks
+from manager.backups import chains, damage, jobs, replays, tasks
 from manager.backups.drills import plans
 from manager.backups.drills.schedule import record_restore
 from manager.backups.drills.sources import Source, choose_source
@@ -20,6 +22,7 @@ from manager.backups.runners import (
     list_subpaths,
 )
 from manager.backups.targets.requestfilter import Access
+from manager.controllers.backups.logstore import LogStore
 from manager.controllers.backups.orders import TEXT_CHARACTERS_MAX, Assistance, send_order
 from manager.controllers.backups.recovery import (
     fetch_records,
@@ -171,12 +174,22 @@ class Drill(Work):
         # Copies from another moment would not fit together.
         others = [s for s in sources[1:] if DUMP not in {entry.method, s.entry.method}]
         sources = [sources[0], *others]
+        logs, plan = LogStore(storage, row), None
+        if entry.chain and runner is not None:
+            plan = chains.plan_replay(row, entry, await logs.list_files(), 0.0)
         for node in plans.list_nodes(view, row)[:_NODES_MAX]:
-            order = _build_order(view, sources, runner)
-            help_ = self._assist_drill(storage, node, sources, order, runner)
+            order, shared = _build_order(view, sources, runner), set[str]()
+            help_ = self._assist_drill(storage, node, sources, order, runner, shared=shared)
+            if plan is not None:
+                replayer = replays.find_replayer(view, row, entry, plan)
+                first = replace(order.copies[0], replay=replayer.order)
+                shareable = plans.list_shareable(replayer.runner.task)
+                order = replace(order, copies=(first, *order.copies[1:]), sources=shareable)
+                isolate = partial(replayer.isolate, m.name_staging_volume(first.job_id), shared)
+                help_ = self._assist_replay(help_, node, isolate, logs, plan)
             result = await send_order(self._links, node, order, m.Drilled, help_)
             if not result.lack:
-                return _describe_success(sources, order, node)
+                return _describe_success(sources, order, node, plan)
             await self.clean_up()
             lacks.append(f"on {node.name}: {printable(result.lack, TEXT_CHARACTERS_MAX)}")
         raise ResourceExhaustedError(f"the copy does not fit {lacks[0]}")
@@ -188,9 +201,9 @@ class Drill(Work):
         sources: Sequence[Source],
         order: m.DrillBackups,
         runner: Runner | None,
+        *,
+        shared: set[str],
     ) -> Assistance:
-        shared: set[str] = set()
-
         async def answer(request: m.Request) -> str:
             if isinstance(request, m.ShareMounts):
                 shared.update(request.sources)
@@ -255,12 +268,16 @@ def _build_order(view: View, sources: Sequence[Source], runner: Runner | None) -
     return m.DrillBackups(copies, check, shareable, only_reads)
 
 
-def _describe_success(sources: Sequence[Source], order: m.DrillBackups, node: Node) -> str:
+def _describe_success(
+    sources: Sequence[Source], order: m.DrillBackups, node: Node, plan: chains.LogPlan | None
+) -> str:
     row, entry = sources[0]
     what = f"backup {damage.describe_entry(entry)} ({human_size(entry.size_bytes)})"
     if order.only_reads:
         return f"{what} was read; no service writes to the volume, so this dump was not replayed"
     notes = [f"{what} was restored on {node.name}"]
+    if plan is not None:
+        notes.append(f"its log was replayed to {replays.describe_replay(plan)}")
     if order.check:
         others = ", ".join(source.row.name for source in sources[1:])
         notes.append("its check has passed" + (others and f", with copies of {others}"))

@@ -37,12 +37,14 @@ class Assistance(NamedTuple):
     """What the leader does for a node during a backup or a restore.
 
     An order for several volumes has their repositories in `serve_by_volume`, in place of `serve`.
+    `fetch_log` answers `FetchLog`.
     """
 
     serve: Callable[[socket.socket], Awaitable[None]]
     answer: Callable[[m.Request], Awaitable[str]]
     report: Callable[[Progress], None]
     serve_by_volume: Mapping[str, Callable[[socket.socket], Awaitable[None]]] = {}
+    fetch_log: Callable[[int], Awaitable[m.Answer]] | None = None
 
 
 async def send_order[R: m.Result](
@@ -111,6 +113,8 @@ class _Conversation:
                 activity = message.activity
                 if self._help is not None:
                     self._help.report(replace(message, activity=None))
+            elif isinstance(message, m.FetchLog) and self._help and self._help.fetch_log:
+                await self._channel.send(await self._help.fetch_log(message.position))
             elif isinstance(message, m.Request):
                 volumes = len(self._help.serve_by_volume) if self._help else 0
                 if self._help is None or len(self._tasks) > REQUESTS_MAX * max(volumes, 1):

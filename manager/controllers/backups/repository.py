@@ -12,12 +12,19 @@ from functools import partial
 
 from msgspec.structs import replace
 
+from manager.backups.chains import extend_chain, list_expired
 from manager.backups.damage import list_damaged
 from manager.backups.settings import parse_record_number
 from manager.backups.targets import space
 from manager.backups.targets.requestfilter import Access
 from manager.controllers.backups.keyfiles import find_lost_key_files, read_key_files
-from manager.controllers.backups.layout import SPARE_RECORDS, STATES
+from manager.controllers.backups.layout import (
+    SPARE_RECORDS,
+    STATES,
+    SUCCESSOR,
+    find_first_directory,
+)
+from manager.controllers.backups.logstore import LogStore
 from manager.controllers.backups.marker import confirm_owner
 from manager.controllers.backups.reserve import fill_reserve, release_reserve, run_with_reserve
 from manager.controllers.backups.target import RECORDS, REPOSITORIES, Storage
@@ -33,9 +40,6 @@ from proto.volumes.backups import NONCE_BYTES
 from proto.world import draw_secret, get_world
 from worker.backups.restic import Restic
 
-_SUCCESSOR = "="
-"""Follows the first directory of a set in the names of later ones; no volume's name has it."""
-
 
 def require_set(view: View, set_id: str) -> BackupSet:
     """Return a set, or raise `ConflictError`."""
@@ -48,7 +52,7 @@ def require_set(view: View, set_id: str) -> BackupSet:
 class Repository:
     """A set in the target. Only one job uses it at a time."""
 
-    def __init__(self, context: Context, set_id: str) -> None:
+    def __init__(self, context: Context, set_id: str, *, awaits_target: bool = True) -> None:
         """Raise `SwarmError` if the set, the target or a program is missing."""
         self._store, view = context.manager.store, context.manager.store.view()
         target, keys = get_target(view), get_keys(view)
@@ -57,7 +61,8 @@ class Repository:
         self.state_dir = context.services.config.state_dir
         self._target, self.keys, self._set_id = target, keys, set_id
         self._directory = self.row.directory
-        self.storage = Storage(target, awaits_target=True, confirm=self._store.newest)
+        self.storage = Storage(target, awaits_target=awaits_target, confirm=self._store.newest)
+        self.logs = LogStore(self.storage, self.row)
 
     @property
     def row(self) -> BackupSet:
@@ -122,7 +127,7 @@ class Repository:
     async def start_over(self) -> None:
         """Go on in a new repository. The one that does not open stays, in case its files return."""
         directory = (
-            f"{self._directory.partition(_SUCCESSOR)[0]}{_SUCCESSOR}{new_id(get_world().rng)[:8]}"
+            f"{find_first_directory(self._directory)}{SUCCESSOR}{new_id(get_world().rng)[:8]}"
         )
         await self.change(lambda row: replace(_forget_repository(row), directory=directory))
         self._directory = directory
@@ -216,8 +221,8 @@ class Repository:
 
     async def list_records(self, folder: str = RECORDS) -> set[str]:
         """Return the names of this set's records, also those for a former repository."""
-        names, own = await self.storage.list_files(folder), self._directory.partition(_SUCCESSOR)[0]
-        return {name for name in names if name.rpartition(".")[0].partition(_SUCCESSOR)[0] == own}
+        names, own = await self.storage.list_files(folder), find_first_directory(self._directory)
+        return {name for name in names if find_first_directory(name.rpartition(".")[0]) == own}
 
     async def tidy_records(self) -> None:
         """Write the record if it is lost or outdated, and delete all others."""
@@ -241,6 +246,8 @@ class Repository:
         await self.delete_files(f"{self.path}/snapshots", unneeded)
         if row.id == CLUSTER_SET_ID:
             await self.delete_files(STATES, set(await self.storage.list_files(STATES)) - kept)
+        if row.chains:
+            await self._prune_logs()
         # restic cannot tell what a damaged backup still needs. A dirty set is pruned next time.
         is_postponed = bool(list_damaged(row))
         if (unneeded or not is_clean) and not is_postponed:
@@ -252,6 +259,17 @@ class Repository:
         )
         sizes = await self.storage.list_sizes(self.path)
         await fill_reserve(self.storage, space.count_reserve_files(sizes))
+
+    async def _prune_logs(self) -> None:
+        """Delete the log that no backup needs, and note how far that of former chains reaches."""
+        files = await self.logs.list_files()
+
+        def extend(row: BackupSet) -> BackupSet:
+            former = (extend_chain(chain, files) for chain in row.chains[:-1])
+            return replace(row, chains=(*former, *row.chains[-1:]))
+
+        await self.change(extend)
+        await self.delete_files(self.logs.path, {f.name for f in list_expired(self.row, files)})
 
     async def _run_prune(self, *options: str) -> None:
         await self.remove_leftovers()
@@ -289,10 +307,14 @@ class Repository:
         await self.check_owner()
         for folder in (SPARE_RECORDS, RECORDS):
             await self.delete_files(folder, await self.list_records(folder))
-        await self.change(lambda row: replace(_forget_repository(row), entries=(), record=""))
-        own = self._directory.partition(_SUCCESSOR)[0]
+        logs = {file.name for file in await self.logs.list_files()}
+        await self.change(
+            lambda row: replace(_forget_repository(row), entries=(), record="", chains=())
+        )
+        await self.delete_files(self.logs.path, logs)
+        own = find_first_directory(self._directory)
         for name in await self.storage.list_files(REPOSITORIES):
-            if (directory := name.removesuffix("/")).partition(_SUCCESSOR)[0] == own:
+            if find_first_directory(directory := name.removesuffix("/")) == own:
                 await self.storage.delete_directory(f"{REPOSITORIES}/{directory}")
 
 

@@ -4,26 +4,30 @@ from __future__ import annotations
 
 import asyncio
 import shlex
+from collections.abc import Callable
 from functools import partial
 
 import structlog
 from msgspec.structs import replace
 
+from gotext.timestamps import rfc3339
 from gotext.units import human_size
-from manager.backups import damage, jobs, tasks
+from manager.backups import chains, damage, jobs, replays, tasks
 from manager.backups.coverage import describe_unasked
+from manager.backups.drills.plans import list_shareable
 from manager.backups.drills.schedule import record_restore
 from manager.backups.moments import describe_others, find_shared_backup
 from manager.backups.namesakes import describe_unused
 from manager.backups.placement import adopt_volume
 from manager.backups.retention import apply_retention, reapply_retention
 from manager.backups.revocations import compute_access_digest
-from manager.backups.runners import find_replay_path, list_subpaths
+from manager.backups.runners import Runner, find_replay_path, list_subpaths
 from manager.backups.samedisk import check_outside_target
 from manager.backups.sets import read_policy
 from manager.backups.targets.requestfilter import Access
 from manager.backups.targets.space import FULL_ADVICE, NO_RESERVE_ADVICE
 from manager.controllers.backups.inventory import update_sets
+from manager.controllers.backups.logstore import LogStore
 from manager.controllers.backups.orders import TEXT_CHARACTERS_MAX, Assistance, send_order
 from manager.controllers.backups.repository import Repository, require_set
 from manager.controllers.backups.reserve import run_with_reserve
@@ -31,7 +35,7 @@ from manager.controllers.backups.state import save_state
 from manager.controllers.backups.verification import Verification
 from manager.controllers.context import Context
 from manager.store import Transaction
-from manager.store.volumes.replicated.rows import find_volume
+from manager.store.volumes.replicated.rows import find_volume, is_up
 from proto.access.collections import is_within_any
 from proto.channel.messages import Progress, Text
 from proto.errors import (
@@ -59,6 +63,8 @@ HELPER_SECONDS_MAX = 600.0
 """How long the task for a restore command may take to become healthy."""
 DISCARD_SECONDS_MAX = 120.0
 RECONNECT_SECONDS_MAX = 30.0
+ROUND_SECONDS_MAX = 120.0
+"""How long a restore waits for the newest log."""
 _LOOK_SECONDS, _RECONNECT_PAUSE_SECONDS = 0.1, 0.5
 _FORMER_NAME_CHARACTERS_MAX = 200
 
@@ -74,6 +80,7 @@ class Work:
         self.job = job
         self.jobs: tuple[BackupJob, ...] = (job,)
         self.progress = Progress("starting")
+        self._anchors: dict[str, tuple[str, int]] = {}
 
     async def run(self) -> None:
         """Do the job, and record its success.
@@ -207,7 +214,7 @@ class Work:
         access_digest: str = "",
     ) -> None:
         """Add a backup to its set, and end its job; that fails if a partner's backup is missing."""
-        now = self._context.clock.wall()
+        now, (chain, position) = self._context.clock.wall(), self._anchors.get(job.id, ("", 0))
         entry = BackupEntry(
             id=await repository.find_snapshot(snapshot.id),
             taken_at=snapshot.taken_at,
@@ -216,6 +223,8 @@ class Work:
             added_bytes=snapshot.added_bytes,
             pause_seconds=snapshot.pause_seconds,
             flaw=printable(snapshot.flaw, TEXT_CHARACTERS_MAX),
+            chain=chain,
+            log_position=position,
         )
         heal = await self._open_verification(repository).review_backup(entry.id)
         if not repository.row.key_file:
@@ -232,9 +241,8 @@ class Work:
             if not row.verify_error:  # Otherwise nobody knows which of them are good.
                 shared = find_shared_backup(self._store.view(), replace(row, entries=entries))
                 entries = apply_retention(entries, read_policy(row).retention, now, shared)
-            return replace(
-                row, entries=entries, is_dirty=False, attempted_at=now, failures=0, error=""
-            )
+            row = chains.expire_bases(replace(row, entries=entries), now)
+            return replace(row, is_dirty=False, attempted_at=now, failures=0, error="")
 
         def finish(tx: Transaction) -> None:
             message = entry.flaw and f"the backup is inconsistent: {entry.flaw}"
@@ -279,6 +287,7 @@ class Work:
         parents = [e.id for e in trusted if e.method in exact and not (e.flaw or e.damage)]
         if parents and not is_clean and parents[-1] not in await repository.list_snapshots():
             parents = []
+        self._anchors[job.id] = chains.find_anchor(self._store.view(), row)
         return m.TakeBackup(
             name=row.name,
             created_at=row.volume_created_at,
@@ -303,6 +312,7 @@ class Work:
         is_old = node.description.engine.feature_level < FEATURE_LEVEL
         if row.is_bind and job.name == row.name and is_old:
             raise ConflictError(f"node {node.name} cannot restore a path: upgrade swarmd on it")
+        plan = await self._plan_replay(repository, entry) if job.replays_log else None
         view = self._store.view()
         replayed = tasks.choose_replay(view, job, row)[0] if entry.method == DUMP else None
         order = m.RestoreBackup(
@@ -320,6 +330,17 @@ class Work:
             must_be_new=row.is_bind,
         )
         assistance = self._assist(repository, node, Access.READ)
+        if plan is not None:
+            if job.name == row.name and replays.is_outdated(view, row, plan.chain):
+                raise ConflictError(
+                    f"the database was PostgreSQL {plan.chain.major} then: restore it into another "
+                    "volume, with --to"
+                )
+            replayer = replays.find_replayer(view, row, entry, plan)
+            order = replace(order, replay=replayer.order)
+            shared = list_shareable(replayer.runner.task)
+            runner = partial(replayer.isolate, m.name_staging_volume(job.id), shared)
+            assistance = self._assist_replay(assistance, node, runner, repository.logs, plan)
         try:
             result = await send_order(self._links, node, order, m.Restored, assistance)
         except RuntimeFailedError as error:
@@ -336,7 +357,7 @@ class Work:
                 f"{job.name} on {node.name} has files, which may be outdated: move them away, or "
                 "name another node with --node"
             )
-        message = self._describe_restore(row, entry, node, result)
+        message = self._describe_restore(row, entry, node, result, plan)
 
         def finish(tx: Transaction) -> None:
             tx.allow_parts()
@@ -347,8 +368,51 @@ class Work:
 
         await self._store.update(finish)
 
+    async def _plan_replay(
+        self, repository: Repository, entry: BackupEntry
+    ) -> chains.LogPlan | None:
+        """Return the log for a restore, after the round that its request has started."""
+        job, clock = self.job, self._context.clock
+        deadline = clock.monotonic() + ROUND_SECONDS_MAX
+        self._report(Progress("storing the newest log"))
+        while clock.monotonic() < deadline:
+            view, row = self._store.view(), repository.row
+            is_shipped = chains.find_interval(view, row) and is_up(view, row.node_id)
+            if not is_shipped or row.log_attempted_at >= int(job.created_at * 1000) / 1000:
+                break
+            await asyncio.sleep(_LOOK_SECONDS)
+        row = repository.row  # The listing has all that this counts.
+        return chains.plan_replay(row, entry, await repository.logs.list_files(), job.moment)
+
+    def _assist_replay(
+        self,
+        assistance: Assistance,
+        node: Node,
+        isolate: Callable[[], Runner],
+        logs: LogStore,
+        plan: chains.LogPlan,
+    ) -> Assistance:
+        """Also serve the log, and start the task that replays it."""
+        if node.description.engine.feature_level < FEATURE_LEVEL:
+            raise ConflictError(f"node {node.name} cannot replay a log: upgrade swarmd on it")
+
+        async def answer(request: m.Request) -> str:
+            if not isinstance(request, m.StartReplay):
+                return await assistance.answer(request)
+            await self._store.update(
+                lambda tx: tasks.add_helper(tx, self.job.id, node.id, isolate())
+            )
+            return await self._wait_for_helper("replay")
+
+        return assistance._replace(answer=answer, fetch_log=partial(logs.fetch, plan.files))
+
     def _describe_restore(
-        self, row: BackupSet, entry: BackupEntry, node: Node, result: m.Restored
+        self,
+        row: BackupSet,
+        entry: BackupEntry,
+        node: Node,
+        result: m.Restored,
+        plan: chains.LogPlan | None,
     ) -> str:
         job = self.job
         shared = find_volume(self._store.view(), job.name)
@@ -358,10 +422,16 @@ class Work:
                 f"{job.name} on {node.name} has files, which stay as they are; its backup is "
                 f"restored beside them by swarm volume restore --to NAME {shlex.quote(job.name)}"
             )
-        if skipped := damage.describe_skipped(row, entry):
-            message += f"; {skipped}"
-        if job.is_manual or skipped:
-            message += describe_others(self._store.view(), row, entry, job.name, node)
+        if plan is not None:
+            message += f", and its log to {replays.describe_replay(plan, result.committed_at)}"
+            message += "; other volumes have not changed"
+        else:
+            if job.moment or job.replays_log:
+                message += f", with the state of {rfc3339(int(entry.taken_at))}"
+            if skipped := damage.describe_skipped(row, entry):
+                message += f"; {skipped}"
+            if job.is_manual or skipped:
+                message += describe_others(self._store.view(), row, entry, job.name, node)
         if shared is not None and shared.origin is None and shared.owner == node.id:
             message += f"; swarm volume snapshot ls {job.name} has the former content"
         elif result.has_former:

@@ -154,6 +154,7 @@ export interface BackupSet {
   Problems: string[];
   Backups: Backup[];
   RestoredAt: string;
+  Periods: Period[];
 }
 
 export interface BackupStatus {
@@ -941,6 +942,11 @@ export interface Operation {
   Message: string;
   LossSeconds: number;
   Undoes: string;
+}
+
+export interface Period {
+  Start: string;
+  End: string;
 }
 
 export interface Permission {

@@ -6,6 +6,7 @@ import asyncio
 import re
 
 from manager.controllers.backups.backends.base import Backend
+from manager.controllers.backups.layout import LOGS
 from worker.backups.activity import assume_progress
 
 DELAY_SECONDS = 60.0
@@ -28,7 +29,8 @@ class DeletionDelay:
 
     async def note_write(self, path: str) -> None:
         """Record that a file was written."""
-        if await self._backend.can_sync():
+        # No deletion relies on a log, whose writes would delay all of them.
+        if path.startswith(f"{LOGS}/") or await self._backend.can_sync():
             return
         now = asyncio.get_running_loop().time()
         for key in [k for k, at in _written_at.items() if k[1] and at + DELAY_SECONDS < now]:
