@@ -118,3 +118,26 @@ def test_members_back_up_and_restore_only_their_volumes(site, admin, new_tab, tm
     admin.link("volume/payroll").click()
     expect(admin.main.get_by_role("alert")).to_contain_text("payroll on m1 has failed")
     assert faults == []
+
+
+def test_restore_dialog_offers_a_time_if_the_volume_has_a_log(site, admin, tmp_path):
+    """The page is told of a log that the volume lacks, so the manager refuses the time."""
+    create_service(site.cluster, "ledger", "")
+    if not site.cluster.api("m1", "GET", "/backups/v1/status")["HasTarget"]:
+        set_directory_target(site.cluster, tmp_path)
+    site.cluster.swarm("m1", "volume", "backup", "ledger")
+    rows = site.cluster.api("m1", "GET", "/backups/v1/volumes?name=ledger")
+    backup = rows[0]["Backups"][0]
+    rows[0]["Periods"] = [{"Start": backup["TakenAt"], "End": "2099-01-01T00:00:00Z"}]
+    admin.page.route("**/backups/v1/volumes?name=ledger", lambda route: route.fulfill(json=rows))
+    admin.go("Backups")
+    admin.link("ledger").click()
+    admin.button(f"Restore {backup['ID'][:12]}").click()
+    admin.dialog.get_by_label("Time").fill("2098-06-15T14:02:03")
+    expect(admin.dialog).to_contain_text(re.compile(r"volume restore --at 2098-06-1.T..:..:03"))
+    with admin.page.expect_request("**/volumes/restore") as sent:
+        admin.dialog.get_by_role("button", name="Restore", exact=True).click()
+    seconds = admin.page.evaluate("new Date(2098, 5, 15, 14, 2, 3).getTime() / 1000")
+    body = sent.value.post_data_json
+    assert (body["BackupID"], body["Before"]) == (backup["ID"], seconds)
+    expect(admin.dialog).to_contain_text("unless the backup's log has that time")

@@ -4,7 +4,7 @@ import type { Option } from "./Filters";
 export interface FieldSpec {
   label: string;
   /** By default text, or a list if there are `options`. A checkbox has the value "on" or "". */
-  kind?: "number" | "password" | "lines" | "checkbox";
+  kind?: "number" | "password" | "lines" | "checkbox" | "time";
   options?: readonly Option[];
   /** Values that a text field offers; others can be typed. */
   suggestions?: readonly string[];
@@ -62,6 +62,7 @@ function Control(props: Props & { id: string }) {
   if (kind === "lines") return <textarea {...text} rows={4} />;
   if (kind === "number") return <input {...text} type="number" min={0} />;
   if (kind === "password") return <input {...text} type="password" />;
+  if (kind === "time") return <input {...text} type="datetime-local" step={1} />;
   if (!props.suggestions) return <input {...text} type="text" />;
   return (
     <>

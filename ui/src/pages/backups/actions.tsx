@@ -30,6 +30,14 @@ export function backUp(volume: VolumeChoice): void {
   });
 }
 
+const localTime = (time: string) => new Date(time).toLocaleString();
+
+/** Returns the backup whose log leads to a local time. Its own time is cut to whole seconds. */
+function findBase(set: BackupSet, time: string): Backup | undefined {
+  const isBefore = (backup: Backup) => Date.parse(backup.TakenAt) < Date.parse(time);
+  return set.Backups.find((backup) => isBefore(backup) && !backup.Flaw && !backup.Damage);
+}
+
 export function restore(set: BackupSet, backup: Backup): void {
   const others = nodeField().options?.filter(([id]) => id !== set.NodeID) ?? [];
   const home = isPresent(set) ? set.Node : `${set.Node} (or another, if it was removed)`;
@@ -49,8 +57,18 @@ export function restore(set: BackupSet, backup: Backup): void {
       ? `Another node needs another volume name, unless ${set.Node} is down.`
       : undefined,
   };
+  const periods = set.Periods.map(({ Start, End }) => `${localTime(Start)} to ${localTime(End)}`);
+  const time = {
+    label: "Time",
+    kind: "time",
+    hint: `Restores that moment instead of this backup. The log covers ${periods.join(", and ")}.`,
+  } as const;
   // A field that the user may not use is left out, and so has no value.
-  const fields = { ...(!denied("volume.create", set) && { to, ...(!isBind && { force }) }), node };
+  const fields = {
+    ...(periods.length > 0 && { time }),
+    ...(!denied("volume.create", set) && { to, ...(!isBind && { force }) }),
+    node,
+  };
   openAction<string>({
     title: `Restore ${set.Name}`,
     verb: "Restore",
@@ -81,19 +99,22 @@ export function restore(set: BackupSet, backup: Backup): void {
         />
       </>
     ),
-    command: ({ to, force, node }) =>
+    command: ({ time, to, force, node }) =>
       cli(
         "volume restore",
-        flag("id", shortId(backup.ID)),
+        time ? flag("at", new Date(time).toISOString()) : flag("id", shortId(backup.ID)),
         flag("to", to),
         Boolean(to && force) && "--force",
         flag("node", node && nodeReference(node)),
         set.Name,
       ),
-    run: async ({ to, force, node }) => {
+    run: async ({ time, to, force, node }) => {
+      const base = time ? findBase(set, time) : backup;
+      if (!base) throw new Error(`${set.Name} has no backup from before that time.`);
       await post(`${VOLUMES}/restore`, {
         Name: set.Name,
-        BackupID: backup.ID,
+        BackupID: base.ID,
+        Before: time ? Date.parse(time) / 1000 : 0,
         To: to,
         Force: Boolean(force),
         Node: node,
