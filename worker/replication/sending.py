@@ -125,9 +125,13 @@ class Link:
 
     async def renew_leases(self) -> None:
         """Ask the standby for a lease every second, until cancelled."""
+        was_connected = False
         while True:
             try:
                 async with self._connect(is_for_leases=True) as peer:
+                    if was_connected:  # If it has rebooted, its copy needs a confirmation.
+                        self._is_due.set()
+                    was_connected = True
                     while True:
                         asked_at = self._clock.monotonic()
                         await peer.send(m.Renew(self._source.ask_lease(self.node_id)))
@@ -225,6 +229,8 @@ class Link:
             raise
         finally:
             copy.pins -= Counter([name, parent])
+        if not parent:
+            log.info("copy_sent_whole", volume=copy.row.name, peer_id=self.node_id)
         theirs.add(name)
 
 
