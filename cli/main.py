@@ -45,6 +45,7 @@ if TYPE_CHECKING:
     import cli.commands.monitoring.system
     import cli.commands.network
     import cli.commands.nodes.node
+    import cli.commands.nodes.reboot
     import cli.commands.nodes.stats
     import cli.commands.project.copy
     import cli.commands.project.down
@@ -223,6 +224,9 @@ _BASIC_TABLES: dict[str, dict[str, Entry]] = {
         "ls": declare_command(cli.commands.nodes.node.LIST, "List nodes in the swarm"),
         "list": declare_command(
             cli.commands.nodes.node.LIST, "List nodes in the swarm", hidden=True
+        ),
+        "reboot": declare_command(
+            cli.commands.nodes.reboot.REBOOT, "Reboot nodes in turn, or follow their reboot"
         ),
         "promote": declare_command(
             cli.commands.nodes.node.PROMOTE, "Promote one or more nodes to manager in the swarm"

@@ -40,6 +40,7 @@ from lab.processes import (
 )
 from lab.switch import CLIENT_ADDRESS, Switch
 from proto.errors import RuntimeFailedError
+from proto.system.machine import LAB_REBOOTS_VARIABLE
 from worker.files import tree
 
 __all__ = ["CLIENT_ADDRESS", "HOST_ADDRESS", "SHUTDOWN_SECONDS_MAX", "Host"]
@@ -146,6 +147,7 @@ class Host:
         dies_with_us: whether the host ends with this program.
         system: the root file system of a Debian, for a host that has its own;
             None for one that shares the machine's. What is installed there stays in `root`.
+        reboots: the pipe at which the daemon asks for its host's reboot; without one it cannot.
     """
 
     def __init__(
@@ -161,6 +163,7 @@ class Host:
         mark: str = "",
         dies_with_us: bool = True,
         system: Path | None = None,
+        reboots: Path | None = None,
     ) -> None:
         self.name = name
         self.root = root
@@ -176,6 +179,7 @@ class Host:
         self._mark = mark
         self._dies_with_us = dies_with_us
         self._system = system
+        self._reboots = {} if reboots is None else {LAB_REBOOTS_VARIABLE: str(reboots)}
         self._holder: subprocess.Popen[bytes] | None = None
         self._daemon: subprocess.Popen[bytes] | None = None
 
@@ -374,7 +378,7 @@ class Host:
             self._daemon = spawn(
                 self.enter(self._daemon_command(options)),
                 mark=self._mark,
-                environment=self.environment,
+                environment=self.environment | self._reboots,
                 dies_with_us=False,  # it ends with the host
                 output=log,
             )

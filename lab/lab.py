@@ -21,7 +21,7 @@ from lab.cgroups import named, remove_cgroup, thaw
 from lab.formation import ClusterHost, form
 from lab.host import Host, path_inside
 from lab.image import WEB_IMAGE, make_web_archive
-from lab.processes import ProcessRef, marked, marks, wait_for
+from lab.processes import ProcessRef, marked, marks, spawn, wait_for
 from lab.state import LabFiles, LabState, check_name, plan
 from lab.switch import Switch
 from lab.vm.host import VmHost
@@ -43,6 +43,9 @@ _TOOLS = {
 _RUNTIMES = ("crun", "runc")
 _LOAD_SECONDS_MAX = 900.0
 _LOADS_MAX = 8
+_SERVE_REBOOTS = (
+    'while read -r host; do swarm lab reboot --name "$1" -- "$host" </dev/null; done <>"$2"'
+)
 
 
 def check_machine(
@@ -144,6 +147,7 @@ class Lab:
                 mark=f"{self._mark}{name}",
                 dies_with_us=False,
                 system=Path(state.system) if state.system else None,
+                reboots=self.data / "reboots",
             )
         return self._own[name]
 
@@ -268,11 +272,24 @@ class Lab:
             self._boot(hosts, served, list(archives.values()))
             say(f"{len(hosts)} SSH servers, and a mirror with {len(served)} packages")
             return
+        self._serve_reboots()
         _start_daemons(hosts, state.daemon_options)
         say(f"{len(hosts)} daemons")
         for name, archive in archives.items():
             _load(hosts, archive)
             say(f"Loaded the image {name} on every host")
+
+    def _serve_reboots(self) -> None:
+        """Reboot each host whose daemon asks for that, as in `swarm node reboot`."""
+        os.mkfifo(pipe := self.data / "reboots", 0o600)
+        with (self.data / "reboots.log").open("ab") as log:
+            spawn(
+                ["sh", "-c", _SERVE_REBOOTS, "reboots", self.name, str(pipe)],
+                mark=f"{self._mark}reboots",
+                dies_with_us=False,
+                environment={**os.environ, "PATH": path_inside()},
+                output=log,
+            )
 
     def _start_vms(
         self,

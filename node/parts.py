@@ -19,6 +19,7 @@ from node.connection.link import LeaderLink
 from node.doctor.examining import Examine
 from node.driver import LifecycleDriver
 from node.host.machine import Machine, describe
+from node.host.rebooter import Rebooter
 from node.managers.managing import Managing
 from node.managers.protection import PortProtection
 from node.settings.config import DaemonConfig
@@ -97,6 +98,7 @@ class Parts:
         make_app: makes the API's application for tasks; the simulator has none.
     """
 
+    departure: Departure | None = None
     unreachable: Unreachable | None = None
     """The leader's mark on this node, as it was last heard."""
 
@@ -133,7 +135,6 @@ class Parts:
         self.life = Lifecycle()
         self.supervisor = Supervisor()
         self.reach: KnownPolicy | None = None
-        self.departure: Departure | None = None
         self.resources = NodeResources(config, images, standalone)
         self._cached_registries: tuple[str, ...] = ()
         images.pull_cache = PullCache(
@@ -181,6 +182,7 @@ class Parts:
             rng=rng,
         )
         self.disk = DiskMonitor(config, clock, self.link.switch.describe_now, cleaner)
+        self._rebooter = Rebooter(machine)
         self.memory_watch = MemoryWatch(self.resources, self.link.switch.describe_now, clock)
         self.volume_watch = VolumeWatch(self.resources, self.link.switch.describe_now, clock)
         self.builds.make_room = self.disk.make_room
@@ -432,6 +434,7 @@ class Parts:
         return msgspec.structs.replace(
             description,
             is_address_lost=bool(identity and find_lost(identity, self._machine.addresses())),
+            boot=self._rebooter.describe(),
             proxy=self.proxy.status,
             disk=self.disk.reported,
             memory=self.memory_watch.reported,
@@ -506,6 +509,8 @@ class Parts:
         self.link.learn(session.managers)
         self._cached_registries = session.cached_registries
         self.unreachable = session.node.unreachable
+        if self.departure is None:
+            self._rebooter.follow(session.node.reboot)
         self.volume_watch.stored = session.node.description.volumes_digest
         self.disk.set_log_rotation(is_on=session.rotates_logs)
         if self.reach is not None:

@@ -138,6 +138,8 @@ def _unfit(node: Node, spec: TaskSpec, refusal: str) -> str:
 def _absence(node: Node) -> str:
     if node.status.state is not NodeState.READY:
         return f"it is {node.status.state.name.lower()}"
+    if node.awaits_reboot:
+        return "it is about to reboot"
     paused = node.spec.availability is NodeAvailability.PAUSE
     return f"it is {'paused' if paused else 'drained'}"
 

@@ -195,7 +195,7 @@ def lasting_refusal(node: Node, spec: TaskSpec, constraints: Sequence[Constraint
     # This comes first, so that the answer says no more about a node that the author cannot see.
     if not may_use_node(spec, node):
         return NOT_PERMITTED
-    is_ready = node.status.state is NodeState.READY
+    is_ready = node.status.state is NodeState.READY and not node.awaits_reboot
     if not is_ready or node.spec.availability is not NodeAvailability.ACTIVE:
         return NODE_UNAVAILABLE
     if not _has_drivers(spec, node):

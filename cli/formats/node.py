@@ -22,6 +22,7 @@ VIEW = Listing(
         "ManagerStatus": "MANAGER STATUS",
         "EngineVersion": "ENGINE VERSION",
         "TLSStatus": "TLS STATUS",
+        "_Reboot": "REBOOT",
     },
     columns=("_ID", "Hostname", "Status", "Availability", "ManagerStatus", "EngineVersion"),
     raw=(
@@ -56,9 +57,22 @@ def node_rows(nodes: Iterable[Mapping[str, Any]], swarm: Mapping[str, Any]) -> l
             "ManagerStatus": _manager(node),
             "EngineVersion": _engine(node).get("EngineVersion", ""),
             "TLSStatus": _tls(node, trusted),
+            "_Reboot": _reboot(node.get("Status") or {}),
         }
         for node in ordered
     ]
+
+
+def choose_view(rows: Iterable[Row]) -> Listing:
+    """Return Docker's columns, and one more while a node needs a reboot or is being rebooted."""
+    has_reboots = any(row["_Reboot"] for row in rows)
+    return VIEW._replace(columns=(*VIEW.columns, "_Reboot")) if has_reboots else VIEW
+
+
+def _reboot(status: Mapping[str, Any]) -> str:
+    return (
+        "In progress" if status.get("RebootStep") else "Needed" * bool(status.get("RebootNeeded"))
+    )
 
 
 def describe_outage(nodes: Iterable[Mapping[str, Any]]) -> str:

@@ -50,6 +50,8 @@ def node_to_json(node: Node, cluster: Cluster | None = None) -> Json:
             "Message": printable("; ".join(filter(None, messages))),
             "Addr": printable(node.status.addr),
             "HeldUntil": rfc3339(node.absence.held_until) if node.absence and node.is_held else "",
+            "RebootNeeded": printable(node.description.boot.need if node.description.boot else ""),
+            "RebootStep": node.reboot.step.value if node.reboot else "",
         }
     )
     if node.manager_status is not None:

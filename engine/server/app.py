@@ -67,6 +67,7 @@ if TYPE_CHECKING:
     import engine.routes.cluster.clients
     import engine.routes.cluster.join
     import engine.routes.cluster.nodes
+    import engine.routes.cluster.reboots
     import engine.routes.cluster.swarm
     import engine.routes.containers.attach
     import engine.routes.containers.connect
@@ -127,6 +128,7 @@ _GROUPS = (
     RouteGroup(engine.routes.cluster.join.ROUTES, "join"),
     RouteGroup(engine.routes.cluster.clients.ROUTES, "clients"),
     RouteGroup(engine.routes.cluster.nodes.ROUTES, "nodes"),
+    RouteGroup(engine.routes.cluster.reboots.ROUTES, "reboots"),
     RouteGroup(engine.routes.services.rebalance.ROUTES, "doctor", "services"),
     RouteGroup(engine.routes.services.waits.ROUTES, "services"),
     RouteGroup(engine.routes.containers.attach.ROUTES, "containers"),

@@ -53,7 +53,7 @@ SELF_SERVICE = _actions(
 
 ADMIN_ONLY = _actions(
     swarm="init join leave update unlock unlock-key backup restore rejoin read-ca simulate",
-    node="join withdraw heartbeat",
+    node="join withdraw heartbeat reboot",
     image="transfer move",
     build="relay",
     task="tunnel",

@@ -38,8 +38,8 @@ def is_away(node: Node) -> bool:
 
 
 def is_in_maintenance(node: Node) -> bool:
-    """Tell whether a node is drained, or has announced its restart or shutdown."""
-    if node.spec.availability is NodeAvailability.DRAIN:
+    """Tell whether a node is drained or being rebooted, or has announced its departure."""
+    if node.spec.availability is NodeAvailability.DRAIN or node.reboot is not None:
         return True
     if node.status.state is NodeState.DOWN:
         return node.status.departure is not None

@@ -162,6 +162,17 @@ def _has_data_path(view: View) -> bool:
     return len(view.nodes) > 1 or any(node.unreachable for node in view.nodes)
 
 
+def _load_reboots() -> Loop:
+    from manager.controllers.reboots.loop import keep_rebooting
+
+    return keep_rebooting
+
+
+def _has_reboot(view: View) -> bool:
+    run = None if view.cluster is None else view.cluster.reboot
+    return run is not None and run.is_running
+
+
 def _load_runs() -> Loop:
     from manager.controllers.runs.loop import keep_runs
 
@@ -226,6 +237,7 @@ REACHABILITY = Controller("reachability", (Node,), _load_reachability, is_needed
 RUNS = Controller(
     "runs", (Service,), _load_runs, is_needed=lambda view: bool(view.services.keys("run_of"))
 )
+REBOOTS = Controller("reboots", (Cluster,), _load_reboots, is_needed=_has_reboot)
 GIT = Controller("git", (StackSource,), _load_git)
 STATUSES = Controller("statuses", (StackSource,), _load_statuses, is_needed=_has_statuses)
 ROLLOUTS = Controller("rollouts", (GitDeployment,), _load_rollouts, is_needed=_has_rollouts)
@@ -237,5 +249,5 @@ CONTROLLERS = (
     *(IMAGES, REGISTRY, SCANNING, STORAGE, CACHE, CERTIFICATES),
     *(ALERTS, LOCAL_ALERTS, BACKUPS, REPLICATION, FOLLOWING, VOLUMES, SPREADING, GIT, TAGS),
     *(ROLLOUTS, STATUSES, PATHS, REACHABILITY, LOGS),
-    *(RUNS, NAMES),
+    *(RUNS, NAMES, REBOOTS),
 )

@@ -41,7 +41,7 @@ def _make_storable(tx: Transaction, node: Node, description: NodeDescription) ->
     if tx.feature_level < FEATURE_LEVEL:
         listeners = tuple(msgspec.structs.replace(row, is_container=False) for row in listeners)
         description = msgspec.structs.replace(
-            description, is_tunnel_slow=False, is_address_lost=False
+            description, is_tunnel_slow=False, is_address_lost=False, boot=None
         )
 
     def own(key: str) -> str:

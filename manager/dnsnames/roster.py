@@ -77,7 +77,7 @@ def _advance(
 ) -> tuple[_Record, float]:
     """Return what is known of a node now, and when that may change by itself."""
     is_ready = node.status.state is NodeState.READY and not node.is_unreachable
-    is_serving = is_ready and proxy_state(settings, node)[0] == "running"
+    is_serving = is_ready and not node.awaits_reboot and proxy_state(settings, node)[0] == "running"
     if record is None or record.is_serving != is_serving:
         record = (record or _Record(is_serving, now))._replace(is_serving=is_serving, since=now)
     if is_serving:
@@ -88,7 +88,7 @@ def _advance(
     # A daemon that restarts leaves its proxy serving, and an outage of many may be the leader's.
     if not record.is_listed or node.is_held or (is_restarting and not is_silent):
         return record, math.inf
-    is_gone = node.is_lost or node.is_shutting_down or node.is_unreachable
+    is_gone = node.is_lost or node.is_shutting_down or node.is_unreachable or node.awaits_reboot
     is_gone |= is_silent and not is_restarting
     if not is_gone and now < record.since + DOUBT_SECONDS:
         return record, record.since + DOUBT_SECONDS

@@ -625,4 +625,5 @@ def _traits(node: Node) -> tuple[object, ...]:
         node.is_open,
         node.kept_volumes,
         node.unreachable,
+        node.awaits_reboot,
     )

@@ -26,11 +26,12 @@ class Nodes:
         departing: the nodes whose hosts are shutting down.
         down: the nodes that are DOWN.
         held: the nodes that keep their tasks during an outage; a drain ends that.
-        settled: those of `keeping` that are not held.
+        settled: those of `keeping` that are neither held nor `vacating`.
         paced: the nodes that are DOWN after an outage, whose tasks are replaced at a limited rate.
         task_memory: for each service, the most bytes that one of its tasks was measured to use.
         vacating: the drained nodes whose tasks run on until others run in their places. A task may
-            stay there if another can run beside it.
+            stay there if another can run beside it. Nodes that await a reboot are among them, and
+            also in `keeping`, so their other tasks stay until the shutdown.
         answering: the nodes that will report how their tasks ended: all but those that are DOWN.
         taking: the nodes that accept new tasks: those that are READY and active.
         unreachable: the nodes that container traffic does not reach.
@@ -76,8 +77,9 @@ class Nodes:
             for node in self.all
             if node.id in staying and node.spec.availability is not NodeAvailability.DRAIN
         )
-        self.settled = self.keeping - self.held
-        self.vacating = frozenset(
+        rebooting = self.keeping.intersection(node.id for node in self.all if node.awaits_reboot)
+        self.settled = self.keeping - self.held - rebooting
+        self.vacating = rebooting.union(
             node.id
             for node in self.all
             if node.id in staying
@@ -89,6 +91,7 @@ class Nodes:
             for node in self.all
             if node.status.state is NodeState.READY
             and node.spec.availability is NodeAvailability.ACTIVE
+            and not node.awaits_reboot
         )
 
     def is_heard(self, node_id: NodeID) -> bool:

@@ -55,7 +55,7 @@ def find_obstacles(
     """Return the standbys that could not take over."""
     found, errors = {}, _list_check_errors(view, group.list_tasks(view), seen)
     for node in filter(None, (view.nodes.get(standby.node_id) for standby in row.standbys)):
-        misfit = _recall_misfit(view, row, group, node.id, seen)
+        misfit = "" if node.reboot else _recall_misfit(view, row, group, node.id, seen)
         is_active = node.spec.availability is NodeAvailability.ACTIVE
         is_available = is_active and node.status.state is NodeState.READY
         error = _find_copy_error(view, group, node.id, seen)

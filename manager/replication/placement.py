@@ -165,7 +165,8 @@ def _is_good(
     node, owner = view.nodes.get(standby.node_id), seen.find_owner_report(row)
     link = None if owner is None else owner.links.get(standby.node_id)
     is_absent = not is_up(view, standby.node_id) or (link is not None and bool(link.error))
-    seconds = seen.measure_condition(row.id, standby.node_id, holds=is_absent)
+    is_expected = node is not None and node.reboot is not None  # Its run has a deadline.
+    seconds = seen.measure_condition(row.id, standby.node_id, holds=is_absent and not is_expected)
     is_present = not standby.is_lost and seconds <= ABSENT_SECONDS_MAX
     return is_present and node is not None and group.is_suited(view, node)
 

@@ -147,7 +147,7 @@ def _is_locking(row: ReplicatedVolume, node_id: NodeID, seen: Observations) -> b
 def _must_leave(view: View, node_id: NodeID, group: Group) -> bool:
     node = view.nodes.get(node_id)
     assert node is not None
-    is_drained = node.spec.availability is NodeAvailability.DRAIN
+    is_drained = node.spec.availability is NodeAvailability.DRAIN or node.awaits_reboot
     return is_drained or node.is_shutting_down or not group.is_suited(view, node)
 
 
@@ -160,9 +160,9 @@ def choose_destination(
 ) -> NodeID:
     """Return the node to which volumes move: one with copies if possible; "" if none fits."""
     owner = view.nodes.get(rows[0].owner)
-    is_urgent = (owner is not None and owner.is_shutting_down) or _is_locking(
-        rows[0], rows[0].owner, seen
-    )
+    is_urgent = (
+        owner is not None and (owner.is_shutting_down or owner.awaits_reboot)
+    ) or _is_locking(rows[0], rows[0].owner, seen)
     # Another move to a node on which the tasks did not start would be another outage.
     avoided = {
         o.source for o in view.table(VolumeOperation) if o.undoes and rows[0].id in o.serials

@@ -7,13 +7,14 @@ import os
 import platform
 import re
 import socket
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Awaitable, Callable, Iterable, Mapping
 from pathlib import Path
 
 import msgspec
 
 from engine.interfaces.backend import NETWORK_DRIVERS, NodeInfo
 from node.host.addresses import InterfaceAddress
+from node.host.booting import read_boot, request_reboot
 from overlay.gwbridge.ipam import reported_networks
 from overlay.gwbridge.links import has_ipv6
 from overlay.instance import is_node_link
@@ -37,6 +38,7 @@ from proto.objects import (
     Platform,
     Resources,
 )
+from proto.objects.reboots import Boot
 from proto.parsing.address import split_port
 from proto.system.machine import read_hostname
 from proto.system.nesting import read_memory_bytes
@@ -56,7 +58,8 @@ class Machine(msgspec.Struct, frozen=True, kw_only=True):
     that a user has defined, and `tunnel_report` returns the
     present state of the encrypted tunnels. `occupied` returns the networks to
     which the machine has an address or a route at present, and `addresses` its own addresses.
-    `listeners` returns the ports on which its programs listen.
+    `listeners` returns the ports on which its programs listen. Without `read_boot` the node is
+    never asked to reboot.
     """
 
     id: str
@@ -78,6 +81,8 @@ class Machine(msgspec.Struct, frozen=True, kw_only=True):
     network_drivers: tuple[str, ...] = NETWORK_DRIVERS
     has_ipv6: bool = False
     listeners: Callable[[], tuple[Listener, ...]] = tuple
+    read_boot: Callable[[], Boot | None] = lambda: None
+    request_reboot: Callable[[], Awaitable[None]] = request_reboot
 
 
 class RuntimeFacts(msgspec.Struct, frozen=True, kw_only=True):
@@ -128,6 +133,7 @@ def read_machine() -> Machine:
         addresses=own_addresses,
         network_drivers=tuple(sorted((*NETWORK_DRIVERS, *supported_drivers()))),
         has_ipv6=has_ipv6(),
+        read_boot=read_boot,
     )
 
 

@@ -125,6 +125,10 @@ async def restore(
         from manager.dnsnames.state import set_held  # noqa: PLC0415 -- only with such names
 
         await store.update(lambda tx: set_held(tx, is_held=True))
+    if lost.reboot is not None:
+        from manager.reboots.state import drop_run  # noqa: PLC0415 -- only after a reboot
+
+        await store.update(drop_run)
     if len(view.table(BackupKeys)):
         from manager.backups import settings  # noqa: PLC0415 -- only with a target
 

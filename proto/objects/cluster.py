@@ -47,6 +47,7 @@ from proto.objects.proxy import (
     ProxyStatus,
     ProxyTargets,
 )
+from proto.objects.reboots import Boot, RebootRun, RebootStep, RebootTurn
 from proto.objects.registry import (
     Delivery,
     RegistrySettings,
@@ -169,6 +170,7 @@ class NodeDescription(Stored, frozen=True):
         clear_peers: the nodes to which it may still send clear text; None stands for all. See
             `proto/networking/encryption.py`.
         is_address_lost: whether it waits for an address that it had, and so is behind no NAT.
+        boot: its present boot; None if it does not report that.
     """
 
     hostname: str = ""
@@ -193,6 +195,7 @@ class NodeDescription(Stored, frozen=True):
     is_tunnel_slow: bool = False
     clear_peers: tuple[NodeID, ...] | None = None
     is_address_lost: bool = False
+    boot: Boot | None = None
 
 
 class TLSInfo(Stored, frozen=True):
@@ -290,6 +293,13 @@ class Node(Stored, frozen=True):
     kept_volumes: tuple[tuple[str, str], ...] = ()
     # While this is set, it gets no new tasks that other nodes must reach.
     unreachable: Unreachable | None = None
+    # Its turn in `Cluster.reboot`, from when it begins to leave until it has returned.
+    reboot: RebootTurn | None = None
+
+    @property
+    def awaits_reboot(self) -> bool:
+        """Whether it gets no new tasks, and gives up those that can move, for a reboot."""
+        return self.reboot is not None and self.reboot.step is not RebootStep.RETURN
 
     @property
     def is_unreachable(self) -> bool:
@@ -775,6 +785,7 @@ class Cluster(Stored, frozen=True):
     # Where the services that come back find their paths; the oldest first.
     left_paths: tuple[LeftPath, ...] = ()
     dns: DnsState | None = None
+    reboot: RebootRun | None = None
 
     @override
     def __repr__(self) -> str:

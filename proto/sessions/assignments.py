@@ -194,6 +194,7 @@ class SessionInfo(msgspec.Struct, frozen=True, kw_only=True):
             and mine.role is its.role
             and mine.attachments == its.attachments
             and mine.unreachable == its.unreachable
+            and mine.reboot == its.reboot
             and self.managers == other.managers
             and self.heartbeat_seconds == other.heartbeat_seconds
             and self.roots_pem == other.roots_pem

@@ -10,6 +10,9 @@ from collections.abc import Callable
 
 from proto.world import create_context, external
 
+LAB_REBOOTS_VARIABLE = "SWARM_LAB_REBOOTS"
+"""Names the pipe to which a daemon in a lab writes its host name in order to be rebooted."""
+
 
 @external
 def create_socket(family: int, kind: int = socket.SOCK_STREAM) -> socket.socket:

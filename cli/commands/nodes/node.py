@@ -16,7 +16,7 @@ from proto.errors import SwarmError
 
 
 def _list(console: Console, flags: Flags, _arguments: list[str]) -> None:
-    from cli.formats.node import VIEW, describe_outage, node_rows  # noqa: PLC0415 -- only here
+    from cli.formats.node import choose_view, describe_outage, node_rows  # noqa: PLC0415 -- only here
 
     nodes = console.engine.get("/nodes", {"filters": common.filters_of(flags)})
     # The command asks for this node's ID only if the output marks this node.
@@ -33,7 +33,7 @@ def _list(console: Console, flags: Flags, _arguments: list[str]) -> None:
     if needs_self and (outage := describe_outage(nodes)):
         console.warn(outage)
     rows = node_rows(nodes, swarm)
-    common.show(console, flags, VIEW, rows)
+    common.show(console, flags, choose_view(rows), rows)
 
 
 def _fetch(console: Console, reference: str) -> Any:

@@ -16,6 +16,7 @@ from proto.objects import (
     ReplicatedVolume,
     StackSource,
 )
+from proto.objects.reboots import RebootOutcome
 
 Rule = Callable[[Situation], Iterable[Condition]]
 
@@ -76,6 +77,15 @@ def _find_following_problems(situation: Situation) -> Iterable[Condition]:
     return (*following.find_git_problems(situation), *following.find_failing_polls(situation))
 
 
+def _find_failed_reboot(situation: Situation) -> Iterable[Condition]:
+    run = situation.view.cluster.reboot if situation.view.cluster else None
+    if run is None or run.outcome is not RebootOutcome.FAILED:
+        return ()
+    from manager.alerts.rules import reboots  # noqa: PLC0415 -- only then
+
+    return reboots.describe_failed_run(situation, run)
+
+
 RULES: tuple[Rule, ...] = (
     nodes.find_absent_nodes,
     nodes.find_endangered_quorum,
@@ -90,6 +100,7 @@ RULES: tuple[Rule, ...] = (
     _find_volume_problems,
     _find_vanished_volumes,
     _find_following_problems,
+    _find_failed_reboot,
 )
 """Applied after each change of the state."""
 

@@ -8,6 +8,7 @@ settings allow, and their delay lies between two of them.
 * A *drained* node with the label `swarm.drain.order=start-first` keeps its tasks until others run
   in their places. If there is no room for one, the old task stays, and the new one says what it
   waits for. If one fails, another attempt follows as the restart policy says.
+* So does a node that awaits a *reboot*, but only where two tasks may overlap without being asked.
 * A host that *shuts down* keeps the last task of a route in the same way, until its drain timeout.
 * A *rebalancing* moves tasks as long as `scheduler.next_move` finds an improvement, and no more of
   them than its user has allowed. It ends if a moved task fails, or if an update begins, which
@@ -33,7 +34,12 @@ from manager.orchestrator.replacing.procedure import (
 )
 from manager.orchestrator.replacing.table import Method, Phase
 from manager.orchestrator.rollout import config_of, is_active, is_dirty, is_paused
-from manager.store.services.overlap import has_exclusive_volume, may_move_first, may_serve_on
+from manager.store.services.overlap import (
+    has_exclusive_volume,
+    may_evict_first,
+    may_move_first,
+    may_serve_on,
+)
 from manager.store.tasks.slots import Slot, is_wanted, slot_of
 from proto.objects import (
     NANOSECONDS,
@@ -60,8 +66,11 @@ def may_leave_late(draft: Draft, task: Task) -> bool:
     if task.node_id in draft.nodes.departing:
         return _delays_shutdown(draft, task)
     assert draft.service is not None
-    is_vacating = task.node_id in draft.nodes.vacating
-    return is_vacating and is_movable(draft, task) and may_move_first(draft.service.spec)
+    if task.node_id not in draft.nodes.vacating or not is_movable(draft, task):
+        return False
+    if task.node_id in draft.nodes.keeping:
+        return may_evict_first(draft.service.spec, is_rollback=False)
+    return may_move_first(draft.service.spec)
 
 
 def _delays_shutdown(draft: Draft, task: Task) -> bool:

@@ -82,6 +82,7 @@ def list_templates(view: View, service: Service) -> list[TaskSpec]:
 
 def ignore_drain(node: Node) -> Node:
     """Return a node as the tasks see it whose volumes have failed to leave it."""
+    node = replace(node, reboot=None)
     if node.spec.availability is not NodeAvailability.DRAIN:
         return node
     return replace(node, spec=replace(node.spec, availability=NodeAvailability.ACTIVE))

@@ -19,6 +19,7 @@ from nodeport import endpoints
 from overlay.hostfirewall.notes import note_replication_port
 from overlay.wireguard.tunnel_config import TunnelReport
 from proto.networking.encryption import as_clear_peers, list_switched, list_switching
+from proto.objects.reboots import Boot
 from proto.system import machine as system
 from proto.world import enter_world
 from tests.sim.node.loop import LoopClock
@@ -29,7 +30,7 @@ from worker.images.store import ImageStore
 from worker.standalone.containers import StandaloneContainers
 from worker.volume.store import VolumeStore
 
-from . import rpcclient, rpcserver
+from . import faults, rpcclient, rpcserver
 from .containers import Machine, NoNetworks, import_images
 from .programs import model_programs
 
@@ -54,6 +55,8 @@ class Host:
         is_user_impatient: whether commands are interrupted soon after their start.
         is_firewalled: whether it cannot order certificates, as the manual advises for a trial.
         interfaces: the addresses that it lists, if not only `address` on eth0.
+        boots: how often it has lost its power. A reboot that it asks for takes `boot_seconds`.
+        reboot_need, reboot_error: why it needs a reboot, and why it cannot begin one.
         opened: what the daemon holds, and is closed when it ends.
         on_start: functions that get the configuration of each container that starts.
         on_signal: the same for each that is sent a signal.
@@ -62,6 +65,7 @@ class Host:
 
     free_share, is_user_impatient, is_firewalled = 0.5, False, False
     interfaces = ()
+    boots, boot_seconds, reboot_need, reboot_error = 0, 20.0, "", ""
 
     def __init__(self, cluster, number):
         self._cluster, self._loop = cluster, cluster.loop
@@ -126,7 +130,17 @@ class Host:
         self.machine.crash()
         if is_power_lost:
             self.machine.reboot()
+            self.boots, self.reboot_need = self.boots + 1, ""
         self.program, self.node = 0, None
+
+    async def _request_reboot(self):
+        if self.reboot_error:
+            raise OSError(self.reboot_error)
+        self._rebooting = self._loop.create_task(self._reboot(), context=self._loop.outside.copy())
+
+    async def _reboot(self):
+        with self._cluster.disturb("reboot", [self], self.boot_seconds):
+            await faults.reboot(self._cluster, self.boot_seconds, self)
 
     def _exit(self, task):
         self.kill()
@@ -202,6 +216,8 @@ class Host:
                 version="1",
                 addresses=self._list_addresses,
                 tunnel_report=self._report_tunnels,
+                read_boot=lambda: Boot(str(self.boots), self.reboot_need, is_rebootable=True),
+                request_reboot=self._request_reboot,
             ),
             images=images,
             runtime=runtime,

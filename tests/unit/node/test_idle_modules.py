@@ -16,7 +16,7 @@ import node.managers.manager, nodeport.server, nodeport.raft.transport
 from manager.controllers.table import CONTROLLERS
 from proto.objects import Cluster
 for controller in CONTROLLERS:
-    if Cluster in controller.kinds:
+    if Cluster in controller.kinds and controller.is_needed is None:
         controller.load()
 {WORKER}
 """

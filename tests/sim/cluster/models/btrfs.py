@@ -59,6 +59,7 @@ class Btrfs:
     Attributes:
         full: the directories below which they have no room for another snapshot's data.
         whole_seconds: how much longer a snapshot without a parent takes to arrive.
+        whole_count: how many of those were sent.
         models: for `Feature.list_models`.
     """
 
@@ -68,7 +69,7 @@ class Btrfs:
             itertools.count(),
             {},
         )
-        self.full, self.whole_seconds = [], 0.0
+        self.full, self.whole_seconds, self.whole_count = [], 0.0, 0
         self.models = {Image._format: lambda image, size: space.extend_file(image._file, size)}
 
     @contextlib.contextmanager
@@ -159,6 +160,7 @@ class Btrfs:
         if parent and not any(parent in {f.uuid, f.received_uuid} for f in present):
             raise OSError("cannot find parent subvolume")
         facts = self._create_subvolume(root / name)
+        self.whole_count += not parent
         await asyncio.sleep(self._transfer_seconds + (0 if parent else self.whole_seconds))
         if not self._measure(root)[1]:
             raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))

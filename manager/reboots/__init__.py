@@ -1,0 +1,1 @@
+"""Decides when each node of a run may reboot."""
