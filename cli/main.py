@@ -54,6 +54,7 @@ if TYPE_CHECKING:
     import cli.commands.project.logs
     import cli.commands.project.ps
     import cli.commands.project.run
+    import cli.commands.replication.stacks
     import cli.commands.services.create
     import cli.commands.services.explain
     import cli.commands.services.history
@@ -492,6 +493,9 @@ _BASIC_TABLES: dict[str, dict[str, Entry]] = {
             cli.commands.stacks.stack.DEPLOY,
             "Deploy a new stack or update an existing one",
             hidden=True,
+        ),
+        "replicate": declare_command(
+            cli.commands.replication.stacks.REPLICATE, "Let a stack survive the loss of a node"
         ),
         "ls": declare_command(cli.commands.stacks.stack.LIST, "List stacks"),
         "list": declare_command(cli.commands.stacks.stack.LIST, "List stacks", hidden=True),

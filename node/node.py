@@ -477,6 +477,12 @@ class SwarmNode:
             from manager.replication.problems import check_volumes  # noqa: PLC0415 -- only then
 
             checks = [*checks, *check_volumes(manager.store.view())]
+        if len(manager.store.view().nodes) > 1 and manager.store.view().services.count(
+            "routed", True
+        ):
+            from manager.survival.lookups import check_survival  # noqa: PLC0415 -- only then
+
+            checks = [*checks, *await check_survival(manager.store.view(), self._clock.wall())]
         if not len(manager.store.view().table(BackupKeys)):
             return checks
         from manager.backups.problems import check_backups  # noqa: PLC0415 -- only with a target

@@ -5,7 +5,7 @@ The rules and the errors are those of the real operations.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 
 import msgspec
 
@@ -14,7 +14,7 @@ from manager.control.services.control import write_update
 from manager.control.specs.service_changes import updated
 from manager.control.specs.validation import check_service_spec
 from manager.store import Transaction, View
-from proto.errors import InvalidError, PreconditionError
+from proto.errors import InvalidError
 from proto.ids import NodeID
 from proto.objects import (
     NodeAvailability,
@@ -47,12 +47,10 @@ def supposed(view: View, what: Supposition, *, now: float) -> tuple[View, tuple[
     """Return the state after the changes of users, and the nodes that die then.
 
     Raises:
-        PreconditionError: too few managers would be left to decide anything.
         SwarmError: one of the errors of the real operations.
     """
     tx = Transaction(view, now)
     killed = tuple(find_node(tx, ref).id for ref in what.killed)
-    _refuse_lost_quorum(view, killed)
     for ref in what.drained:
         node = find_node(tx, ref)
         spec = msgspec.structs.replace(node.spec, availability=NodeAvailability.DRAIN)
@@ -68,17 +66,11 @@ def supposed(view: View, what: Supposition, *, now: float) -> tuple[View, tuple[
     return tx.to_view(), killed
 
 
-def _refuse_lost_quorum(view: View, killed: tuple[NodeID, ...]) -> None:
+def keeps_quorum(view: View, killed: Collection[NodeID]) -> bool:
+    """Tell whether enough managers are left to decide anything."""
     managers = [node for node in view.nodes if node.role is NodeRole.MANAGER]
-    if not any(node.id in killed for node in managers):
-        return
-    left = sum(one.id not in killed and one.status.state is not NodeState.DOWN for one in managers)
-    if left <= len(managers) // 2:
-        raise PreconditionError(
-            f"{left} of {len(managers)} managers would be left, which is not a quorum: tasks on "
-            "other nodes would keep running, but none would start or move until the quorum is "
-            "restored"
-        )
+    left = [n for n in managers if n.id not in killed and n.status.state is not NodeState.DOWN]
+    return all(node.id not in killed for node in managers) or len(left) > len(managers) // 2
 
 
 def _scaled(service: Service, replicas: int) -> ServiceSpec:

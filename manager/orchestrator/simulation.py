@@ -97,14 +97,12 @@ class Forecast(msgspec.Struct, frozen=True):
         seconds: after how long the last task has changed. The completion of a task that ran before
             the change does not count, but whatever starts because of it does.
         is_settled: whether nothing would change any more after that.
-        killed: the nodes that have died.
     """
 
     arrivals: tuple[Arrival, ...]
     shortages: tuple[Shortage, ...]
     seconds: float
     is_settled: bool
-    killed: frozenset[NodeID] = frozenset()
 
 
 class _Pace(msgspec.Struct, frozen=True):
@@ -133,6 +131,7 @@ class Simulation:
         self._usage = Usage((), lambda task: needs_in(self.view, task))
         self._nodes = Nodes(view.nodes)
         self._silent: frozenset[NodeID] = frozenset()
+        self._affected: list[ServiceID] = []
         self._dirty: dict[ServiceID, None] = {}
         self._round: deque[ServiceID] = deque()
         self._short: dict[ServiceID, None] = {}
@@ -147,12 +146,20 @@ class Simulation:
         self._completes_at: dict[TaskID, float] = {}
 
     def run(
-        self, killed: Iterable[NodeID] = (), *, checkpoint: Callable[[], None] = lambda: None
+        self,
+        killed: Iterable[NodeID] = (),
+        *,
+        services: Iterable[ServiceID] | None = None,
+        checkpoint: Callable[[], None] = lambda: None,
     ) -> Forecast:
         """Let nodes die at the beginning, and return what happens until nothing changes.
 
-        `checkpoint` is called again and again, and ends the simulation by raising an error.
+        `services` are those that may need a pass; by default all. `checkpoint` is called again and
+        again, and ends the simulation by raising an error.
         """
+        self._affected = sorted(
+            (s.id for s in self.view.services) if services is None else services
+        )
         self._silent = frozenset(killed)
         cluster = self.view.cluster
         assert cluster is not None
@@ -186,8 +193,7 @@ class Simulation:
         heapq.heappush(self._queue, (at, self._count, what))
 
     def _mark_all(self) -> None:
-        for service in sorted(self.view.services, key=lambda service: service.id):
-            self._dirty[service.id] = None
+        self._dirty |= dict.fromkeys(self._affected)
 
     def _advance(self) -> None:
         """Go to the next moment at which something is due, and let all of it happen."""
@@ -407,9 +413,7 @@ class Simulation:
         is_settled = not self._dirty and not any(
             self._is_awaited(what, has_shortages=bool(shortages)) for _, _, what in self._queue
         )
-        return Forecast(
-            arrivals, shortages, self._changed_at - self._began, is_settled, self._silent
-        )
+        return Forecast(arrivals, shortages, self._changed_at - self._began, is_settled)
 
 
 def _start_seconds(tasks: Iterable[Task]) -> float:

@@ -1,7 +1,8 @@
 """Follows an owner that fills a new volume, or returns one to a snapshot. Pure.
 
 A conversion has two steps. While the row is closed, the owner copies the local volume and leaves it
-as it is, so a failure only removes the row. Once the row is open, it renames the local volume.
+as it is, so a failure only removes the row. Once the row is open, it puts the local volume into
+the trash.
 """
 
 from __future__ import annotations
@@ -62,7 +63,7 @@ def advance_fill(tx: Transaction, operation: VolumeOperation, seen: Observations
             operations.mark_removed(tx, row)
     elif row.is_closed and report is not None and report.is_active:
         former = row.origin.former_name
-        message = f"replicated; the local data is kept in volume {former} on {name}"
+        message = f"replicated; the local data goes to the trash of {name} as {former}"
         opened = [replace(row, is_closed=False)]
         operations.begin_phase(tx, operation, opened, phase=SWITCHING, message=message)
 

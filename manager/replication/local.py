@@ -33,6 +33,7 @@ from manager.store.volumes.missing import MOVED
 from manager.store.volumes.replicated.rows import find_volume, list_users
 from manager.store.volumes.rows import get_volume, list_named, list_volume_users
 from manager.store.volumes.slots import list_bound_users, list_current_users
+from manager.store.volumes.specs.anonymous_data import fix_name
 from proto.errors import ConflictError, InvalidError, NotFoundError, PreconditionError
 from proto.ids import NodeID, ServiceID
 from proto.objects import (
@@ -311,6 +312,8 @@ def request_conversion(
             f"volume {facts.name} cannot be converted on node {node.name}: {facts.replica_obstacle}"
         )
     _refuse_busy(tx, node.id, [facts.name])
+    for service in _list_services(tx, list_slots(tx, node.id, facts)):
+        fix_name(tx, service, get_volume(tx, node.id, facts.name))
     row, services = find_volume(tx, facts.name), list_users(tx, facts.name)
     for service in _list_services(tx, list_slots(tx, node.id, facts)) + services:
         _check_conversion(tx, service, node, facts.name)

@@ -30,6 +30,7 @@ Topic = Literal[
     "backups",
     "volumes",
     "alerts",
+    "survival",
 ]
 
 _NAMED_MAX = 5

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import socket
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from functools import partial
 from pathlib import Path
 from typing import assert_never
@@ -43,6 +43,7 @@ from worker.copying.messages import Inventory, ListVolumes, VolumeFacts
 from worker.copying.support import find_replica_obstacle
 from worker.copying.volumes import find_obstacle, find_volume
 from worker.diskspace import MakeRoom, make_no_room
+from worker.files import tree
 from worker.runtime.project import copies
 from worker.standalone.containers import StandaloneContainers
 from worker.task.container import ANONYMOUS_LABEL
@@ -51,6 +52,7 @@ from worker.volume.record import Volume
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 
 MARKER_NAME = "swarm-backups.json"
+_MEASURE_SECONDS_MAX = 6.0
 _DECODER: msgspec.json.Decoder[m.FromLeader] = msgspec.json.Decoder(m.FromLeader)
 
 
@@ -170,6 +172,11 @@ async def _take_inventory(host: Host, order: ListVolumes) -> Inventory:
     found = [volume for volume in volumes if volume.name in databases and not find_obstacle(volume)]
     slots = await jobthread.begin(lambda: {v.name for v in found if has_slot(Path(v.path))})
     inventory = _list_volumes(host, volumes, slots)
+    if order.measured:
+        paths = {v.name: v.path for v in volumes if v.name in order.measured and not v.is_mounted}
+        sizes = await _measure(paths)
+        measured = (replace(v, used_bytes=sizes.get(v.name)) for v in inventory.volumes)
+        inventory = replace(inventory, volumes=tuple(measured))
     if order.paths:
         untied = partial(list_untied, order.paths, host.state_dir)
         inventory = replace(inventory, untied=await jobthread.begin(untied))
@@ -179,6 +186,16 @@ async def _take_inventory(host: Host, order: ListVolumes) -> Inventory:
         is_shared = await jobthread.begin(partial(shares_disk, order.target, data))
         inventory = replace(inventory, is_target_on_data_disk=is_shared)
     return inventory
+
+
+async def _measure(paths: Mapping[str, str]) -> dict[str, int]:
+    """Return the sizes that are known in time; the leader does not wait for millions of files."""
+    walks = {
+        n: asyncio.create_task(asyncio.to_thread(tree.size_bytes, p)) for n, p in paths.items()
+    }
+    if walks:
+        await asyncio.wait(walks.values(), timeout=_MEASURE_SECONDS_MAX)
+    return {name: walk.result() for name, walk in walks.items() if not walk.cancel()}
 
 
 def _describe(volume: Volume, users: tuple[VolumeUser, ...]) -> VolumeFacts:

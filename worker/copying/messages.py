@@ -14,12 +14,13 @@ class ListVolumes(Message, frozen=True):
     """Asks for `Inventory`. `level` is the cluster's feature level; only nodes of 0.4 read it.
 
     `paths` are the bind mounts that are backed up on the node. `target` is the backup target, if
-    that is a directory of the node.
+    that is a directory of the node. `measured` are the volumes whose sizes are wanted.
     """
 
     level: int = 0
     paths: tuple[str, ...] = ()
     target: str = ""
+    measured: tuple[str, ...] = ()
 
 
 class VolumeFacts(msgspec.Struct, frozen=True, kw_only=True):
@@ -38,6 +39,7 @@ class VolumeFacts(msgspec.Struct, frozen=True, kw_only=True):
     """The names of the standalone containers that write to it."""
     has_slot: bool = False
     """Whether a database in it keeps its log for continuous backups."""
+    used_bytes: int | None = None
 
 
 class Inventory(Message, frozen=True):

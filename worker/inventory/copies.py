@@ -35,7 +35,7 @@ def describe_copy(volumes: VolumeStore, name: str) -> CopyDescription | Failed:
 
 
 def _is_copy(volume: Volume) -> bool:
-    return COPY_LABEL in volume.labels and not (volume.reaches_host or volume.replica_id)
+    return COPY_LABEL in volume.labels and not volume.reaches_host
 
 
 async def remove_unused(
@@ -64,4 +64,5 @@ async def remove_unused(
 def _is_spare(volumes: VolumeStore, name: str, now: float) -> bool:
     volume = volumes.inspect(name)
     is_old = now - volume.created_at > _YOUNG_SECONDS
-    return _is_copy(volume) and is_old and not copies.holds_data(volume.path, is_exact=True)
+    is_local = _is_copy(volume) and not volume.replica_id
+    return is_local and is_old and not copies.holds_data(volume.path, is_exact=True)

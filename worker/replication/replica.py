@@ -12,7 +12,7 @@ import structlog
 from msgspec.structs import replace
 
 from proto.errors import ConflictError, RuntimeFailedError, SwarmError, reason_of
-from proto.objects import ReplicatedVolume, VolumeSnapshot
+from proto.objects import RemovalReason, ReplicatedVolume, VolumeSnapshot
 from proto.objects.replication import REMOVED, REPLICATED_DRIVER, TAKEN, WANTED
 from proto.system.waiting import cancel_tasks
 from proto.volumes.replication import roles
@@ -30,6 +30,7 @@ from worker.replication.receiving import Standby
 from worker.replication.trashing import trash_copy
 from worker.replication.trees import copy_tree
 from worker.replication.upkeep import Upkeep
+from worker.trash.store import Trash
 from worker.volume.record import Volume
 from worker.volume.store import DATA
 
@@ -266,8 +267,9 @@ class Replica:
             self._is_active = True
         # Until the leader opens the row, it can still give the conversion up.
         if row.origin is not None and row.origin.former_name and not row.is_closed:
-            self._keep_converted(row)
+            self._rename_converted(row)
             self._write_volume(row)
+            await self._trash_converted(row.origin.former_name)
         # `row` may be outdated by now, and must not remove the fence that a newer one needs.
         async with self._changing_row:
             if not roles.needs_lease(copy.row, self._host.node_id()):
@@ -306,10 +308,15 @@ class Replica:
         await run_blocking(copy.image.install_state, BUILDING)
         return True
 
-    def _keep_converted(self, row: ReplicatedVolume) -> None:
+    def _rename_converted(self, row: ReplicatedVolume) -> None:
         local = find_volume(self._host.volumes, row.name)
         if row.origin and row.origin.former_name and local and not local.replica_id:
             self._host.volumes.rename(local, row.origin.former_name, UNSCHEDULED)
+
+    async def _trash_converted(self, name: str) -> None:
+        if self._host.volumes.exists(name) and not self._host.is_used(name):
+            trash = Trash(self._host.volumes)
+            await run_blocking(trash.finish, trash.put(name, RemovalReason.NAME))
 
     async def _stand_by(self, standby: Standby, row: ReplicatedVolume) -> bool:
         """Give up the writable state of a former ownership; keep the writes that nobody has."""

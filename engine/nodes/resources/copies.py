@@ -14,6 +14,7 @@ from manager.access.caller import rights_in
 from manager.controllers.volumes.inventory import REFRESH_SECONDS_MAX, can_report
 from manager.store import View
 from manager.store.volumes import rows
+from manager.store.volumes.replicated.rows import find_volume
 from manager.store.volumes.unwritten import find_written
 from proto.channel.messages import Failed
 from proto.channel.sockets import Channel
@@ -59,6 +60,8 @@ async def _describe(
 ) -> CopyState | None:
     """Ask the node that has last used a copy; None if it was removed for a fresh start."""
     found = [row for row in rows.list_named(view, name) if row.content is content]
+    if (replicated := find_volume(view, name)) is not None:
+        found = [rows.get_volume(view, replicated.owner, name, replicated.collection)]
     if not found:
         return None
     row = max(found, key=lambda row: (not rows.is_superseded(row), row.used_at))

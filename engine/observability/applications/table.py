@@ -14,10 +14,12 @@ from proto.services.applicationwire import (
     WireApplication,
     WireProgress,
 )
+from proto.services.survival import SURVIVAL_PATH, Fate
 
 if TYPE_CHECKING:
     import engine.observability.applications.listing
     import engine.observability.applications.progress
+    import engine.observability.applications.survival
 else:
     engine = LateName("engine")
 
@@ -57,6 +59,21 @@ ROUTES = (
                 "since": "Crashes and rollbacks from before this time do not count.",
             },
             response=list[WireProgress],
+        ),
+    ),
+    Route(
+        "GET",
+        SURVIVAL_PATH,
+        call_late(engine.observability.applications.survival.list_fates),
+        "service.list",
+        listed("service"),
+        place=Place.LEADER,
+        retry=Kind.READ,
+        consistency=Consistency.STRICT,
+        doc=Doc(
+            "Say for each node whether an application goes on, fails over or stops if it dies.",
+            query={"stack": "The stack's name.", "service": "In place of `stack`: a service's ID."},
+            response=list[Fate],
         ),
     ),
 )

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import random
 import threading
-from collections.abc import Collection, Mapping
+from collections.abc import Mapping
 from typing import TYPE_CHECKING
 
 import msgspec
@@ -24,14 +24,16 @@ from engine.gate.visibility import Visibility, visibility_of
 from engine.http.requests import CLOCK, backend_of, json_response
 from engine.routes.services.services import SERVICE_IN_QUERY
 from manager.store import View
-from manager.store.volumes.replicated.rows import list_mounted
 from proto.errors import InvalidError, ResourceExhaustedError
 from proto.ids import NodeID, ServiceID
+from proto.services.survival import Fate
 from proto.system.pacing import Breaks
 from proto.text import quoted, whole_number
 
 if TYPE_CHECKING:
     from manager.orchestrator.simulation import Forecast
+
+# ruff: noqa: PLC0415 -- Simulations are rare, and only managers run them.
 
 WORK_SECONDS_MAX = 30.0
 """How long a manager works on a simulation at most."""
@@ -41,16 +43,12 @@ _only_one = threading.Lock()
 
 
 class _WireArrival(msgspec.Struct, frozen=True, rename="pascal"):
-    """A task that a node would be given; `Seconds` is null if it would not run in an hour.
-
-    `LossSeconds` is the `max-loss` of the volumes that would fail over for it.
-    """
+    """A task that a node would be given; `Seconds` is null if it would not run in an hour."""
 
     name: str
     from_: str = msgspec.field(name="From")
     to: str
     seconds: float | None
-    loss_seconds: float | None = None
 
 
 class _WireShortage(msgspec.Struct, frozen=True, rename="pascal"):
@@ -62,17 +60,27 @@ class _WireShortage(msgspec.Struct, frozen=True, rename="pascal"):
 
 
 class _WireForecast(msgspec.Struct, frozen=True, rename="pascal"):
-    """What would happen; see `manager.orchestrator.simulation.Forecast`."""
+    """What would happen. Without `HasQuorum`, no task starts or moves.
+
+    `Applications` say what the loss of the killed nodes does to each.
+    """
 
     tasks: tuple[_WireArrival, ...]
     waiting: tuple[_WireShortage, ...]
     seconds: float
     is_settled: bool
+    has_quorum: bool = True
+    applications: tuple[Fate, ...] = ()
 
 
 async def simulate(request: web.Request) -> web.StreamResponse:
     """Say what `kill`, `drain`, `scale` (web=5) and `image` (web=web:2) would lead to."""
-    from manager.control.hypothetical_changes import Supposition  # noqa: PLC0415 -- managers only
+    from engine.observability.applications.survival import list_shown
+    from manager.control.hypothetical_changes import Supposition, keeps_quorum
+    from manager.orchestrator.simulation import Simulation
+    from manager.survival.copies import fail_over
+    from manager.survival.fates import Forecaster
+    from manager.survival.lookups import look_up_hosts
 
     control = backend_of(request).control()
     query = request.query
@@ -82,6 +90,8 @@ async def simulate(request: web.Request) -> web.StreamResponse:
         scaled={name: _count(name, text) for name, text in _pairs(request, "scale").items()},
         images=_pairs(request, "image"),
     )
+    shown = list_shown(request, control.view().services) if what.killed else []
+    lookups = await look_up_hosts(shown)
     clock = request.app[CLOCK]
     now, until = clock.wall(), clock.monotonic() + WORK_SECONDS_MAX
     rng = random.Random(0)  # noqa: S311 -- a question that is asked again gets the same answer
@@ -96,22 +106,25 @@ async def simulate(request: web.Request) -> web.StreamResponse:
                 "change, such as fewer replicas"
             )
 
-    def foretell() -> tuple[Forecast, View]:
+    def foretell() -> _WireForecast:
         if not _only_one.acquire(blocking=False):
             raise ResourceExhaustedError(
                 "this manager is busy with another simulation: try again in a moment"
             )
         try:
             view, killed = control.suppose(what)
-            from manager.orchestrator.simulation import Simulation  # noqa: PLC0415 -- rarely used
-            from manager.replication.foresight import fail_over  # noqa: PLC0415 -- the same
-
+            services = filter(None, (view.services.get(service.id) for service in shown))
+            forecaster = Forecaster(view, services, now, lookups=lookups, checkpoint=checkpoint)
+            fates = tuple(forecaster.judge(killed))
+            if not keeps_quorum(view, killed):
+                return _WireForecast((), (), 0.0, True, has_quorum=False, applications=fates)
             simulation = Simulation(view, now=now, rng=rng, fail_over=fail_over)
-            return simulation.run(killed, checkpoint=checkpoint), view
+            wire = _to_wire(simulation.run(killed, checkpoint=checkpoint), view, visibility)
+            return msgspec.structs.replace(wire, applications=fates)
         finally:
             _only_one.release()
 
-    return json_response(_to_wire(*await run_in_thread(request, foretell), visibility))
+    return json_response(await run_in_thread(request, foretell))
 
 
 def _pairs(request: web.Request, name: str) -> dict[str, str]:
@@ -129,13 +142,6 @@ def _count(service: str, text: str) -> int:
     if count is None:
         raise InvalidError(f"invalid number of replicas {quoted(text)} for service {service}")
     return count
-
-
-def _find_loss(view: View, service_id: ServiceID, killed: Collection[NodeID]) -> float | None:
-    service = view.services.get(service_id)
-    rows = list_mounted(view, service.spec.task) if service else ()
-    limits = (row.settings.max_loss_seconds for row in rows if row.owner in killed)
-    return max(filter(None, limits), default=None)
 
 
 def _to_wire(forecast: Forecast, view: View, visibility: Visibility) -> _WireForecast:
@@ -159,7 +165,6 @@ def _to_wire(forecast: Forecast, view: View, visibility: Visibility) -> _WireFor
                 from_=nodes.get(arrival.came_from, arrival.came_from),
                 to=nodes[arrival.node_id],
                 seconds=arrival.seconds,
-                loss_seconds=_find_loss(view, arrival.service_id, forecast.killed),
             )
             for arrival in arrivals
         ),

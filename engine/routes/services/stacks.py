@@ -110,12 +110,21 @@ async def _rollback_in(request: web.Request) -> WireRollback:
 
 
 async def _planned(
-    request: web.Request, change: Callable[..., Awaitable[Outcome]], *specs: ServiceSpec
+    request: web.Request,
+    change: Callable[..., Awaitable[Outcome]],
+    *specs: ServiceSpec,
+    is_project: bool = False,
 ) -> web.StreamResponse:
     from engine.routes.services.stack_plans import plan_of
 
     view = backend_of(request).control().view()  # The stack may be gone afterwards.
     outcome = await _run_change(request, change, specs)
+    is_plan = is_project and (flag(request, "dryRun") or outcome.new != outcome.old)
+    if is_plan and len(view.nodes) > 1:
+        from engine.observability.applications.survival import list_plan_warnings
+
+        warnings = await list_plan_warnings(request, outcome.new_view, _name(request))
+        outcome = outcome._replace(warnings=(*outcome.warnings, *warnings))
     shows_values = _reads_values(request, view, outcome.old, outcome.new)
     return json_response(await plan_of(outcome, shows_values=shows_values))
 
@@ -177,7 +186,8 @@ async def deploy(request: web.Request) -> web.StreamResponse:
     mounts = (mount for spec in specs for mount in spec.task.container.mounts)
     if any(mount.type == "bind" for mount in mounts):
         deployment = await _find_paths(request, deployment, None if is_dry_run else change)
-    return await _planned(request, partial(change, deployment, is_dry_run=is_dry_run), *specs)
+    change = partial(change, deployment, is_dry_run=is_dry_run)
+    return await _planned(request, change, *specs, is_project=deployment.project is not None)
 
 
 def _list_upload_nodes(request: web.Request) -> list[NodeID]:

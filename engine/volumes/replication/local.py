@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Sequence
 
 import structlog
 from aiohttp import web
@@ -31,15 +32,15 @@ def _find_node(request: web.Request, reference: str) -> Node | None:
     return backend_of(request).control().nodes.get(reference) if reference else None
 
 
-async def _ask_nodes(request: web.Request) -> local.Inventories:
-    """Return the local volumes of the nodes that respond."""
+async def ask_nodes(request: web.Request, measured: Sequence[str] = ()) -> local.Inventories:
+    """Return the local volumes of the nodes that respond; those in `measured` with their sizes."""
     links, view = replication_backend_of(request).backup_links, get_store(request).view()
     found, free = dict[NodeID, list[VolumeFacts]](), asyncio.Semaphore(NODES_AT_ONCE_MAX)
 
     async def ask(node: Node) -> None:
         try:
             async with free, asyncio.timeout(NODE_SECONDS_MAX):
-                order = ListVolumes(view.feature_level)
+                order = ListVolumes(view.feature_level, measured=tuple(measured))
                 volumes = (await send_order(links, node, order, Inventory)).volumes
         except (SwarmError, OSError) as error:
             log.info("volumes_not_listed", node_id=node.id, reason=reason_of(error))
@@ -61,7 +62,7 @@ async def migrate(request: web.Request) -> web.StreamResponse:
         return await begin_operation(
             request, lambda tx, key: requests.request_move(tx, rights, change.name, node, key)
         )
-    found = await _ask_nodes(request)
+    found = await ask_nodes(request)
 
     def decide(tx: Transaction, key: str) -> VolumeOperation:
         volume = local.find_source(tx, rights, change.name, found, source)
@@ -81,7 +82,7 @@ async def evacuate(request: web.Request) -> web.StreamResponse:
     avoided = {other.id for text in change.avoid if (other := _find_node(request, text))} - {
         node.id
     }
-    found = {key: own for key, own in (await _ask_nodes(request)).items() if key not in avoided}
+    found = {key: own for key, own in (await ask_nodes(request)).items() if key not in avoided}
 
     def decide(tx: Transaction, key: str) -> VolumeOperation:
         if node.id not in found:
@@ -98,7 +99,7 @@ async def evacuate(request: web.Request) -> web.StreamResponse:
 async def convert(request: web.Request) -> web.StreamResponse:
     """Begin to turn a local volume into a replicated one, or else to adopt a copy of its name."""
     change, rights = await read_change(request), rights_of(request)
-    source, found = _find_node(request, change.from_), await _ask_nodes(request)
+    source, found = _find_node(request, change.from_), await ask_nodes(request)
     if rights.is_admin and not any(v.name == change.name for own in found.values() for v in own):
         copies = await fetch_copies(request, change)
         if list_leftovers(get_store(request).view(), change.name, copies):

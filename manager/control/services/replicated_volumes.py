@@ -49,6 +49,7 @@ from proto.objects import (
 from proto.objects.replication import NO_NODE, REMOVED, REPLICATED_DRIVER, RESTORE
 from proto.parsing.names import NAMESPACE_LABEL, check_volume_name
 from proto.services.choices import backup_labels_in
+from proto.volumes.anonymous import ORIGIN_LABEL
 from proto.volumes.replication import snapshots
 from proto.volumes.replication.options import parse_settings
 
@@ -226,7 +227,8 @@ def _admit_mount(tx: Transaction, service: Service, mount: Mount, known: Sequenc
     access = VolumeAccess(row.name, row.collection, reaches_host=False)
     is_own = access.belongs_to(ownership)
     is_foreign = not is_own and not is_within(ownership.collection, row.collection)
-    if access.missing_action(ownership) or (NAMESPACE_LABEL in mount.volume_labels and is_foreign):
+    is_private = NAMESPACE_LABEL in mount.volume_labels or ORIGIN_LABEL in mount.volume_labels
+    if access.missing_action(ownership) or (is_private and is_foreign):
         raise name_taken(row.name)
     if driver.options and all(m.volume_driver != driver for m in known if m.source == row.name):
         # A rollback may name a size that the volume has outgrown.

@@ -40,7 +40,6 @@ from proto.services.choices import VOLUME_STAY
 from proto.services.consequences import Consequence, Grade, Harm
 from proto.states import TaskState
 from proto.text import printable
-from proto.volumes.anonymous import has_named_volumes
 from proto.volumes.hostpaths import (
     HOME_LABEL,
     PathReport,
@@ -478,24 +477,3 @@ class _Group:
             homes.notes.append(
                 f"{self._names}: kept on node {home.name}, {' and '.join(reasons)}{made}"
             )
-
-
-def describe_exposure(view: View, services: Iterable[Service]) -> str:
-    """Name the services that cannot run elsewhere if their node is lost; "" if none is known."""
-    placed = [service for service in services if not is_global(service.spec.mode)]
-    names = sorted(
-        service.spec.name
-        for service in placed
-        if HOME_LABEL in service.spec.labels
-        or list_data_names(view, service.spec.task)
-        or has_named_volumes(service.spec.task.container)
-    )
-    # Only a node knows an image's volumes.
-    has_unseen = any(
-        not any(map(has_run, view.tasks.find("service_id", service.id)))
-        for service in placed
-        if service.spec.name not in names
-    )
-    rest = ", and any other that writes to its image's VOLUME" * has_unseen
-    text = f"if their node is lost, these wait for it or for a restore: {some_of(names)}{rest}"
-    return text if names else ""

@@ -322,10 +322,8 @@ def _deploy(
     number = record(tx, replace(deployment, project=applied.project), old, new, origin)
     trim(tx, stack)
     remove_unused_parts(tx, stack)
-    is_plan = deployment.project is not None and (is_dry_run or not old.services)
-    notes = _describe_exposure(tx, stack) if is_plan and len(tx.nodes) > 1 else []
-    if is_plan and is_dry_run:
-        notes += defaults.describe_gains(tx, deployment)
+    is_plan = deployment.project is not None and is_dry_run
+    notes = defaults.describe_gains(tx, deployment) if is_plan else []
     return Outcome(
         *(number, deployment.restores, view, tx.to_view(), old, new),
         services=tuple(wanted.spec.name for wanted in deployment.services),
@@ -347,12 +345,6 @@ def _judge_uploads(
         return tuple(uploads.plan_uploads(view, deployment))
     uploads.check_uploads(view, deployment)
     return ()
-
-
-def _describe_exposure(view: View, stack: str) -> list[str]:
-    from manager.control.specs.together import describe_exposure  # noqa: PLC0415 -- only for projects
-
-    return list(filter(None, [describe_exposure(view, view.services.find("stack", stack))]))
 
 
 def _describe_change(before: View, after: View, deployment: Deployment) -> Change:

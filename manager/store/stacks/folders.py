@@ -16,7 +16,7 @@ from manager.store.tables import View
 from manager.store.volumes.missing import is_awaited
 from manager.store.volumes.replicated.rows import find_volume
 from manager.store.volumes.rows import list_named
-from manager.store.volumes.unwritten import list_written
+from manager.store.volumes.unwritten import find_replicated_copy, list_written
 from proto.containers.archives import parse_archives
 from proto.deployments.projects import FILES, HOST
 from proto.levels import FEATURE_LEVEL
@@ -71,7 +71,8 @@ def _list_targets(mount: ProjectMount, spec: ServiceSpec) -> Iterator[str]:
 def holds_data(view: View, mount: ProjectMount) -> bool:
     """Tell whether a row's place may have something that the project cannot deliver again."""
     if mount.kind == FILES:
-        return bool(mount.place and list_written(view, find_family(mount.place)))
+        family = find_family(mount.place)
+        return bool(family and (list_written(view, family) or find_replicated_copy(view, family)))
     if mount.kind == HOST or find_volume(view, mount.place):
         return True
     return any(

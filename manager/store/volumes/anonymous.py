@@ -8,7 +8,8 @@ from collections.abc import Callable, Iterable, Sequence
 
 from msgspec.structs import replace
 
-from proto.objects import Mount, ServiceSpec
+from manager.store.tables import View
+from proto.objects import Mount, ReplicatedVolume, ServiceSpec
 from proto.parsing.names import NAMESPACE_LABEL, clean_target
 from proto.services.choices import BACKUP_LABEL, KEEP_VOLUMES, VOLUME_STAY, VOLUME_WRITERS
 from proto.volumes.anonymous import (
@@ -35,7 +36,7 @@ def list_own(spec: ServiceSpec) -> list[Mount]:
     return [m for m in spec.task.container.mounts if get_origin(m) not in {"", INHERITED}]
 
 
-def name_mount(spec: ServiceSpec, mount: Mount, origin: str) -> Mount:
+def name_mount(view: View, spec: ServiceSpec, mount: Mount, origin: str) -> Mount:
     """Name an anonymous mount after its service, its path and the replica, and nothing else."""
     path = clean_target(mount.target)
     words = "-".join(re.findall(r"[A-Za-z0-9]+", path))[-_PATH_CHARACTERS:]
@@ -45,7 +46,17 @@ def name_mount(spec: ServiceSpec, mount: Mount, origin: str) -> Mount:
     labels = {**_list_defaults(spec), **mount.volume_labels, ORIGIN_LABEL: origin}
     if origin != DECLARED and names_replicated_driver(spec.task):
         labels[VOLUME_STAY.label] = "false"  # An image must not prevent a failover.
-    return replace(mount, source=f"{spec.name}_{words}-{digest}-{slot}", volume_labels=labels)
+    prefix = f"{spec.name}_{words}-{digest}-"
+    source = _find_converted(view, prefix) or prefix + slot
+    return replace(mount, source=source, volume_labels=labels)
+
+
+def _find_converted(view: View, prefix: str) -> str:
+    """Return the replicated volume that the volume of a service's only replica has become."""
+    names = (row.name for row in view.table(ReplicatedVolume) if not row.is_removed)
+    return min(
+        (n for n in names if n.startswith(prefix) and n[len(prefix) :].isdigit()), default=""
+    )
 
 
 def _list_defaults(spec: ServiceSpec) -> dict[str, str]:

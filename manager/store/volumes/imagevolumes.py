@@ -7,6 +7,7 @@ from collections.abc import Sequence
 
 from msgspec.structs import replace
 
+from manager.store.tables import View
 from manager.store.tasks.spec_versions import present_version
 from manager.store.tasks.stops import stop_task
 from manager.store.transaction import Transaction
@@ -36,7 +37,7 @@ def note_rejection(tx: Transaction, task: Task) -> None:
         return
     if derive_image_origin(own.task.container) != derive_image_origin(service.spec.task.container):
         return
-    spec = unwritten.settle_mounts(tx, _match_image(service.spec, paths), service.spec)
+    spec = unwritten.settle_mounts(tx, _match_image(tx, service.spec, paths), service.spec)
     if obstacle := _find_obstacle(spec):
         tx.update(replace(task, status=replace(task.status, err=obstacle)))
     elif spec != service.spec:
@@ -45,14 +46,14 @@ def note_rejection(tx: Transaction, task: Task) -> None:
         _amend_borrowers(tx, spec)
 
 
-def _match_image(spec: ServiceSpec, paths: Sequence[str]) -> ServiceSpec:
+def _match_image(view: View, spec: ServiceSpec, paths: Sequence[str]) -> ServiceSpec:
     """Drop only what an earlier image has asked for, since a tag may differ between nodes."""
     container = spec.task.container
     present = derive_image_origin(container)
     earlier = {path for path, origin in list_image_origins(container).items() if origin != present}
     dropped = earlier.difference(paths)
     kept = (mount for mount in container.mounts if mount.target not in dropped)
-    added = (anonymous.name_mount(spec, Mount(target=path), present) for path in paths)
+    added = (anonymous.name_mount(view, spec, Mount(target=path), present) for path in paths)
     return anonymous.set_mounts(spec, (*kept, *added))
 
 

@@ -10,11 +10,13 @@ from manager.store.tables import View
 from manager.store.tasks.spec_versions import amend_in_place
 from manager.store.transaction import Transaction
 from manager.store.volumes import anonymous, missing, rows
+from manager.store.volumes.replicated.rows import find_volume
 from proto.databases.detection import is_database_path
 from proto.objects import (
     ContainerSpec,
     LocalVolume,
     Mount,
+    ReplicatedVolume,
     Service,
     ServiceSpec,
     VolumeContent,
@@ -50,6 +52,7 @@ def settle_mounts(
             # A mount of an earlier release stays as it is, or its tasks would be replaced.
             and known.get(mount.source, True)
             and not any(_has_data(view, row) for row in _list_volumes(view, spec, mount))
+            and find_volume(view, mount.source) is None
         )
         return replace(mount, is_unwritten=is_unwritten)
 
@@ -87,6 +90,8 @@ def find_written(view: View, stack: str, name: str, own: ServiceSpec | None = No
     ]
     if written := next((mount.source for mount in mounts if not mount.is_unwritten), ""):
         return written
+    if replicated := find_replicated_copy(view, family):
+        return replicated
     left = list_written(view, family)
     if mounts:  # One that came back from the trash, or got data as its task stopped.
         owners = [ownership_of(row.spec.task) for row in peers]
@@ -97,6 +102,12 @@ def find_written(view: View, stack: str, name: str, own: ServiceSpec | None = No
             if any(rows.belongs_to(row, owner) for owner in owners)
         ]
     return max(left, key=lambda row: (row.used_at, row.id)).name if left else ""
+
+
+def find_replicated_copy(view: View, family: str) -> str:
+    """Return the copy of a path that was converted into a replicated volume, or ""."""
+    found = (row for row in view.table(ReplicatedVolume) if find_family(row.name) == family)
+    return min((row.name for row in found if not row.is_removed), default="")
 
 
 def list_written(view: View, family: str) -> list[LocalVolume]:

@@ -3,11 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from typing import Literal
 
 import msgspec
 
+from proto.services.survival import Fate
+
 VOLUMES_PATH = "/replication/v1/volumes"
 OPERATIONS_PATH = "/replication/v1/operations"
+STACK_PLAN_PATH = "/replication/v1/plan"
 NODE_PATH = "/replication/v1/node"
 REPLICATION_PORT = 7947
 """The TCP port on which a node receives the data of volumes, while it has to."""
@@ -83,6 +87,30 @@ class WireOperation(_Wire, frozen=True, kw_only=True):
     message: str
     loss_seconds: float = 0.0
     undoes: str = ""
+
+
+class WireStep(_Wire, frozen=True, kw_only=True):
+    """A request that a client sends with `Options`, or the operation `ID` that it follows.
+
+    A conversion on `NodeID` stops `Services` for a while.
+    """
+
+    action: Literal["convert", "update", "follow"]
+    volume: str
+    options: Mapping[str, str]
+    id: str = msgspec.field(default="", name="ID")
+    node_id: str = msgspec.field(default="", name="NodeID")
+    used_bytes: int | None = None
+    services: tuple[str, ...] = ()
+
+
+class WireStackPlan(_Wire, frozen=True, kw_only=True):
+    """How a stack is replicated. `Volumes` and `Fates` are those after the steps."""
+
+    steps: tuple[WireStep, ...]
+    obstacles: tuple[str, ...]
+    volumes: tuple[str, ...]
+    fates: tuple[Fate, ...]
 
 
 class VolumeChange(_Wire, frozen=True, kw_only=True, forbid_unknown_fields=True):

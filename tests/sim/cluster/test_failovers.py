@@ -55,7 +55,10 @@ def test_simulation_predicts_whether_a_service_fails_over(loss):
         cluster.wait(60)
         hosts = [container.host.name for container in cluster.list_running("replica_db")]
         assert [row["To"] for row in rows if row["Name"].startswith("replica_db")] == hosts
-        assert ("lose up to 300s" in said, "replica_db: 1 task" in said) == (bool(hosts), not hosts)
+        assert ("loses up to 300s" in said, "replica_db: 1 task" in said) == (
+            bool(hosts),
+            not hosts,
+        )
         assert bool(hosts) == (loss != "none")
 
 

@@ -47,8 +47,6 @@ async def test_services_go_to_their_data_and_stay(world):
     reader = mounting("copy", "/srv", read_only=True)
     outcome = await up(world, mounting("db"), reader, service("web"), paths=paths)
     assert world.locate("db", "copy") == ["w2", "w2"]
-    assert "these wait for it or for a restore: copy, db" in outcome.warnings[-1]
-    assert outcome.warnings[-1].endswith("any other that writes to its image's VOLUME")
     outcome = await up(world, mounting("pg"), paths={"w1": (PathState.DATA, 3.0)})
     assert world.locate("pg") == ["w2"]
     assert not outcome.missing_paths

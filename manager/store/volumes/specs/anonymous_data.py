@@ -21,6 +21,7 @@ from proto.ids import TaskID
 from proto.objects import (
     LocalVolume,
     Mount,
+    ReplicatedMode,
     Service,
     ServiceSpec,
     Task,
@@ -71,7 +72,7 @@ def _name_own(
     spec = anonymous.strip_names(spec)
 
     def name(mount: Mount, origin: str) -> Mount:
-        mount, path = anonymous.name_mount(spec, mount, origin), clean_target(mount.target)
+        mount, path = anonymous.name_mount(view, spec, mount, origin), clean_target(mount.target)
         adoptions = parse_adoptions(former.get(path, mount).volume_labels)
         for row, task in unnamed:
             new = rows.expand_for_task(view, mount.source, spec, task)
@@ -139,6 +140,21 @@ def _adopt_into(
     borrowed = (m for m in spec.task.container.mounts if anonymous.get_origin(m) == INHERITED)
     named = _name_own(view, spec, spec, unnamed)
     return anonymous.set_mounts(spec, (*named.task.container.mounts, *borrowed))
+
+
+def fix_name(tx: Transaction, service: Service, row: LocalVolume) -> Service:
+    """Replace the template of an anonymous volume that is converted, which only one replica has."""
+    templates = {b.template for b in row.bindings if b.service_id == service.id}
+    own = {mount.source for mount in anonymous.list_own(service.spec)} & templates
+    if not own or service.spec.mode not in {ReplicatedMode(replicas=0), ReplicatedMode(replicas=1)}:
+        return service
+
+    def fix(spec: ServiceSpec) -> ServiceSpec:
+        mounts = spec.task.container.mounts
+        fixed = (replace(m, source=row.name) if m.source in own else m for m in mounts)
+        return anonymous.set_mounts(spec, fixed)
+
+    return amend_in_place(tx, service, fix)
 
 
 def bind_adopted(tx: Transaction, service: Service) -> None:

@@ -1,0 +1,1 @@
+"""Says what becomes of each application if a node dies."""
