@@ -19,6 +19,7 @@ from manager.store.interruptions.lifecycle import (
 from manager.store.interruptions.successors import (
     list_running,
 )
+from manager.store.volumes import anonymous
 from manager.store.volumes.replicated.rows import (
     find_mounted,
     find_volume,
@@ -37,6 +38,7 @@ from proto.objects import (
     Mount,
     Node,
     Ownership,
+    ReplicatedMode,
     ReplicatedVolume,
     Service,
     VolumeOperation,
@@ -48,8 +50,8 @@ from proto.objects import (
 )
 from proto.objects.replication import NO_NODE, REMOVED, REPLICATED_DRIVER, RESTORE
 from proto.parsing.names import NAMESPACE_LABEL, check_volume_name
-from proto.services.choices import backup_labels_in
-from proto.volumes.anonymous import ORIGIN_LABEL
+from proto.services.choices import KEEP_VOLUMES, backup_labels_in
+from proto.volumes.anonymous import ORIGIN_LABEL, SHARED
 from proto.volumes.replication import snapshots
 from proto.volumes.replication.options import parse_settings
 
@@ -191,6 +193,7 @@ def admit_mounts(tx: Transaction, service: Service, former: Service | None) -> N
         SwarmError: the service cannot or may not have one of them.
     """
     task = service.spec.task
+    _refuse_replicas(tx, service)
     if former is not None and former.spec.task == task:
         return
     known = former.spec.task.container.mounts if former else ()
@@ -199,6 +202,18 @@ def admit_mounts(tx: Transaction, service: Service, former: Service | None) -> N
             _admit_mount(tx, service, mount, known)
     if former is not None:
         request_update_snapshots(tx, list_mounted(tx, former.spec.task), "")
+
+
+def _refuse_replicas(view: View, service: Service) -> None:
+    """Each replica has its own anonymous volumes, and a converted one has no template for that."""
+    spec = service.spec
+    is_shared = spec.task.container.labels.get(KEEP_VOLUMES) == SHARED
+    if isinstance(spec.mode, ReplicatedMode) and spec.mode.replicas > 1 and not is_shared:
+        for mount in (mount for mount in anonymous.list_own(spec) if find_mounted(view, mount)):
+            raise InvalidError(
+                f"service {spec.name} can have only one replica, since its anonymous volume at "
+                f"{mount.target} is replicated: to share that, mount {mount.source} there by name"
+            )
 
 
 def snapshot_ended_revision(tx: Transaction, service: Service, former: Service | None) -> None:

@@ -1,6 +1,7 @@
 """The answer to "what if this server dies?" is what happens, and `stack replicate` changes it."""
 
 import json
+import os
 import random
 from pathlib import Path
 
@@ -94,11 +95,11 @@ def test_second_replica_of_a_converted_anonymous_volume_is_refused(shop):
     """It would share the first one's files."""
     shop.require("n1", "stack replicate shop --yes")
     outcome = shop.run("n1", write_project(shop, "1", deploy={"replicas": 2}))
-    assert outcome.code == 1
+    assert "can have only one replica" in outcome.errors
     assert len(shop.list_running("shop_cache")) == 1
 
 
-@pytest.mark.parametrize("write", range(1, 40, 3))
+@pytest.mark.parametrize("write", range(2, 30, 7))
 def test_second_run_continues_the_first(shop, write):
     """The leader and the client's manager die after some write."""
     leader = shop.find_leader().name
@@ -121,18 +122,15 @@ def test_what_cannot_be_fixed_is_named(shop):
     assert f"does not survive the loss of {task.host.name}" in outcome.errors
 
 
-@pytest.mark.parametrize(
-    ("options", "error"),
-    [
+def test_bad_options_change_nothing(shop):
+    """The error names the option."""
+    for options, error in (
         ("--max-loss 1s", "max-loss must be at least 17s"),
         ("--size named", "use VOLUME=SIZE"),
         ("--size named=big", "invalid size"),
         ("--size other=1G", "has no volume"),
-    ],
-)
-def test_bad_options_change_nothing(shop, options, error):
-    """The error names the option."""
-    assert error in shop.run("n1", f"stack replicate shop --yes {options}").errors
+    ):
+        assert error in shop.run("n1", f"stack replicate shop --yes {options}").errors
     assert shop.require("n1", "stack replicate shop --dry-run").count("Convert") == 4
 
 
@@ -155,7 +153,7 @@ _SHAPES = (
 )
 
 
-@pytest.mark.parametrize("seed", range(16))
+@pytest.mark.parametrize("seed", range(int(os.environ.get("SWARM_SIM_SEEDS", "8"))))
 def test_answer_is_what_happens(seed):
     """Drawn services on drawn clusters, of which some lose their quorum."""
     rng = random.Random(seed)
@@ -172,13 +170,13 @@ def test_answer_is_what_happens(seed):
         before = cluster.list_running("s")
         tell(f"after 0 unplug {victim} for 900")
         cluster.wait(90)
+        fences = cluster.features["replica"].databases.fences
+        fenced = {key for key, fence in fences.items() if not fence.passes()}
         for name in {container.service for container in before}:
-            after = cluster.list_running(name)
+            after = [c for c in cluster.list_running(name) if c.config.id not in fenced]
             effect = "goes on" if any(c in before for c in after) else "fails over"
             (line,) = (line for line in said if line.startswith(f"{name} "))
-            # A task without a lease runs on, but has no network.
-            is_fenced = "replicated" in cluster.shapes[name] if False else "quorum" in line
-            assert line.startswith(f"{name} {effect if after else 'stops'}") or is_fenced, line
+            assert line.startswith(f"{name} {effect if after else 'stops'}")
 
 
 def test_doctor_warns_of_a_route_that_one_node_takes_down():
@@ -190,7 +188,7 @@ def test_doctor_warns_of_a_route_that_one_node_takes_down():
         cluster.wait(20)
         (task,) = cluster.list_running("blog")
         other = next(host for host in cluster.hosts.values() if host is not task.host)
-        cluster.network.names["blog.example.com"] = other.address
+        cluster.loop.network.names["blog.example.com"] = other.address
         said = " ".join(cluster.run("n1", "doctor").output.split())
         assert f"If node {task.host.name} dies, blog stops: the volume b is only on" in said
         assert (

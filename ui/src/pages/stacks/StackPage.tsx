@@ -30,6 +30,7 @@ const Deployments = lazy(async () => (await import("./Deployments")).Deployments
 const StackHistory = lazy(async () => (await import("../history/Requests")).StackHistory);
 const SourceSettings = lazy(async () => (await import("../git/SourceSettings")).SourceSettings);
 const StackBackups = lazy(async () => (await import("./Storage")).StackBackups);
+const Survival = lazy(async () => (await import("../applications/Survival")).Survival);
 const StackVolumes = lazy(async () => (await import("./Storage")).StackVolumes);
 
 const LIST: Link = ["Applications", "/ui/"];
@@ -126,6 +127,7 @@ export function StackPage({ params: { name = "", tab: asked } }: PageProps) {
       {!tab && services[0] && (
         <Usage scope={{ stack: name }} denied={denied("container.stats", owner)} />
       )}
+      {!tab && services[0] && <Survival of={{ stack: name }} />}
       {tab === "deployments" && (
         <Loaded of={followed}>
           {(found) => (
