@@ -439,6 +439,8 @@ def decoded(status: int, text: bytes) -> Any:
         reason, consequences = str(body["message"]), body.get("Consequences") or ()
     except ValueError, KeyError, TypeError:
         reason, consequences = text.decode(errors="replace").strip() or f"HTTP status {status}", ()
+    if reason == "page not found":
+        reason += ": the daemon may be older than this client, so upgrade the servers first"
     raise DaemonError(status, reason, consequences)
 
 

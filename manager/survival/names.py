@@ -52,7 +52,7 @@ def judge_hosts(
         return Reach((Reason("constraint", "no other node runs the proxy", "run it on another"),))
     kept = () if is_held(view) else issuer_settings(view).dns.names
     gone, left = _list_public(lost), _list_public(n for n in proxies if n.id not in killed)
-    dead = gone.union(node.status.address for node in lost) - left
+    dead = gone.union(node.status.addr for node in lost) - left
     reasons, is_withdrawn = [], False
     for host in hosts:
         found = lookups.get(host)

@@ -15,11 +15,13 @@ from proto.services.applicationwire import (
     WireProgress,
 )
 from proto.services.survival import SURVIVAL_PATH, Fate
+from proto.volumes.replication.wire import STACK_PLAN_PATH, WireStackPlan
 
 if TYPE_CHECKING:
     import engine.observability.applications.listing
     import engine.observability.applications.progress
-    import engine.observability.applications.survival
+    import engine.observability.applications.replicating
+    import engine.routes.services.survival
 else:
     engine = LateName("engine")
 
@@ -64,7 +66,7 @@ ROUTES = (
     Route(
         "GET",
         SURVIVAL_PATH,
-        call_late(engine.observability.applications.survival.list_fates),
+        call_late(engine.routes.services.survival.list_fates),
         "service.list",
         listed("service"),
         place=Place.LEADER,
@@ -74,6 +76,25 @@ ROUTES = (
             "Say for each node whether an application goes on, fails over or stops if it dies.",
             query={"stack": "The stack's name.", "service": "In place of `stack`: a service's ID."},
             response=list[Fate],
+        ),
+    ),
+    Route(
+        "GET",
+        STACK_PLAN_PATH,
+        call_late(engine.observability.applications.replicating.plan_stack),
+        "service.list",
+        listed("service"),
+        place=Place.LEADER,
+        retry=Kind.READ,
+        consistency=Consistency.STRICT,
+        doc=Doc(
+            "Plan the conversions and changes of volumes after which a stack can fail over.",
+            query={
+                "stack": "The stack's name.",
+                "maxLoss": "The option `max-loss` of its volumes; 30s for those without one.",
+                "size": "VOLUME=SIZE, in place of the proposed size. It may be repeated.",
+            },
+            response=WireStackPlan,
         ),
     ),
 )

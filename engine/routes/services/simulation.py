@@ -75,7 +75,7 @@ class _WireForecast(msgspec.Struct, frozen=True, rename="pascal"):
 
 async def simulate(request: web.Request) -> web.StreamResponse:
     """Say what `kill`, `drain`, `scale` (web=5) and `image` (web=web:2) would lead to."""
-    from engine.observability.applications.survival import list_shown
+    from engine.routes.services.survival import list_shown
     from manager.control.hypothetical_changes import Supposition, keeps_quorum
     from manager.orchestrator.simulation import Simulation
     from manager.survival.copies import fail_over

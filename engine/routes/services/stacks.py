@@ -121,7 +121,7 @@ async def _planned(
     outcome = await _run_change(request, change, specs)
     is_plan = is_project and (flag(request, "dryRun") or outcome.new != outcome.old)
     if is_plan and len(view.nodes) > 1:
-        from engine.observability.applications.survival import list_plan_warnings
+        from engine.routes.services.survival import list_plan_warnings
 
         warnings = await list_plan_warnings(request, outcome.new_view, _name(request))
         outcome = outcome._replace(warnings=(*outcome.warnings, *warnings))

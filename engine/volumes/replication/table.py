@@ -16,12 +16,10 @@ from proto.late import LateName, call_late
 from proto.volumes.replication.wire import (
     NODE_PATH,
     OPERATIONS_PATH,
-    STACK_PLAN_PATH,
     VOLUMES_PATH,
     VolumeChange,
     WireOperation,
     WireReplicatedVolume,
-    WireStackPlan,
 )
 
 if TYPE_CHECKING:
@@ -31,7 +29,6 @@ if TYPE_CHECKING:
     import engine.volumes.replication.local
     import engine.volumes.replication.reading
     import engine.volumes.replication.recovering
-    import engine.volumes.replication.stacks
 else:
     engine = LateName("engine")
 
@@ -91,19 +88,6 @@ ROUTES = (
             "List the operations on volumes of the last hour, newest first.",
             query={"id": "Only the operation with this ID."},
             response=list[WireOperation],
-        ),
-    ),
-    _read(
-        STACK_PLAN_PATH,
-        engine.volumes.replication.stacks.plan_stack,
-        Doc(
-            "Plan the conversions and changes of volumes after which a stack can fail over.",
-            query={
-                "stack": "The stack's name.",
-                "maxLoss": "The option `max-loss` of its volumes; 30s for those without one.",
-                "size": "VOLUME=SIZE, in place of the proposed size. It may be repeated.",
-            },
-            response=WireStackPlan,
         ),
     ),
     _change(

@@ -11,7 +11,7 @@ from proto.services.survival import Fate
 
 VOLUMES_PATH = "/replication/v1/volumes"
 OPERATIONS_PATH = "/replication/v1/operations"
-STACK_PLAN_PATH = "/replication/v1/plan"
+STACK_PLAN_PATH = "/applications/v1/replication"
 NODE_PATH = "/replication/v1/node"
 REPLICATION_PORT = 7947
 """The TCP port on which a node receives the data of volumes, while it has to."""

@@ -93,7 +93,6 @@ export interface Arrival {
   From: string;
   To: string;
   Seconds: number | null;
-  LossSeconds: number | null;
 }
 
 export interface AuditNotice {
@@ -265,7 +264,7 @@ export interface Channel {
 }
 
 export interface Check {
-  Topic: "node" | "quorum" | "versions" | "clock" | "disk" | "cgroups" | "kernel" | "ports" | "firewall" | "networks" | "certificates" | "leftovers" | "security" | "logs" | "images" | "proxy" | "backups" | "volumes" | "alerts";
+  Topic: "node" | "quorum" | "versions" | "clock" | "disk" | "cgroups" | "kernel" | "ports" | "firewall" | "networks" | "certificates" | "leftovers" | "security" | "logs" | "images" | "proxy" | "backups" | "volumes" | "alerts" | "survival";
   Grade: "ok" | "advice" | "warning" | "failure";
   What: string;
   Remedy: string;
@@ -563,6 +562,16 @@ export interface Exec {
   ExitCode: number | null;
 }
 
+export interface Fate {
+  Application: string;
+  Node: string;
+  Effect: "goes-on" | "fails-over" | "stops";
+  LossSeconds: number;
+  LostVolumes: string[];
+  Reasons: Reason[];
+  Routes: string[];
+}
+
 export interface FileSpec {
   Name: string;
   Labels: Record<string, string>;
@@ -599,6 +608,8 @@ export interface Forecast {
   Waiting: Shortage[];
   Seconds: number;
   IsSettled: boolean;
+  HasQuorum: boolean;
+  Applications: Fate[];
 }
 
 export interface Gap {
@@ -1116,6 +1127,12 @@ export interface Quota {
   Tasks?: number;
   Ports?: number;
   VolumeBytes?: number;
+}
+
+export interface Reason {
+  Weakness: "volume" | "copy" | "constraint" | "capacity" | "quorum" | "name";
+  Text: string;
+  Remedy: string;
 }
 
 export interface Remedy {

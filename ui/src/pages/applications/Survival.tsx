@@ -37,7 +37,10 @@ const COLUMNS: Column<Fate>[] = [
 ];
 
 export function Survival({ of }: { of: { stack: string } | { service: string } }) {
-  const fates = useResource<Fate[]>("/applications/v1/survival", { query: of, everyMs: REFRESH_MS });
+  const fates = useResource<Fate[]>("/applications/v1/survival", {
+    query: of,
+    everyMs: REFRESH_MS,
+  });
   return (
     <Loaded of={fates}>
       {(rows) =>

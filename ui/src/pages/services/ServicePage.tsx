@@ -11,6 +11,7 @@ import { shortImage } from "@/lib/format";
 import { statesOf, toStatus, useApplications } from "@/live/applications";
 import { isJob } from "@/live/status";
 import { services, servicesById, tasksOf } from "@/live/store";
+import { lazy } from "@/router/lazy";
 import { href, path } from "@/router/match";
 import type { PageProps } from "@/router/Routes";
 import { denied } from "@/session/rights";
@@ -27,6 +28,8 @@ import { Revisions } from "./Revisions";
 import { Runs } from "./Runs";
 import { runAgain } from "./remedies";
 import { Settings } from "./Settings";
+
+const Survival = lazy(async () => (await import("../applications/Survival")).Survival);
 
 const LIST: Link = ["Services", "/ui/services"];
 
@@ -78,6 +81,7 @@ export function ServicePage({ params: { name = "", tab } }: PageProps) {
           )}
           {hasRoutes && <RouteTable services={[row]} />}
           <TaskTable tasks={tasks} />
+          {!row.Stack && <Survival of={{ service: row.ID }} />}
         </>
       )}
       {tab === "history" && <History kind="service" id={row.ID} name={row.Name} />}

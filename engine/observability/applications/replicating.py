@@ -10,7 +10,7 @@ from engine.fairness.admission import run_in_thread
 from engine.gate.rights import rights_of
 from engine.http.requests import CLOCK, json_response
 from engine.nodes.resources.inventory import refresh_names
-from engine.observability.applications.survival import judge_services, list_shown
+from engine.routes.services.survival import judge_services, list_shown
 from engine.volumes.replication.changes import get_store
 from engine.volumes.replication.local import ask_nodes
 from manager.store.volumes.replicated.rows import list_stack_volumes
