@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 
+from .client import run_command
 from .cluster import open_cluster
 from .play import Player
 
@@ -134,6 +135,31 @@ def test_bad_options_change_nothing(shop):
     assert shop.require("n1", "stack replicate shop --dry-run").count("Convert") == 4
 
 
+def test_restricted_user_replicates_only_what_is_theirs():
+    """A reader is refused, and another team's stack does not exist."""
+    with open_cluster(7) as cluster:
+        Player(cluster).perform("cluster 3 2 replica grant")
+        cluster.require("n1", f"{write_project(cluster, '1')} --collection /Shared/shop")
+        cluster.require("n1", "collection create /Shared/else")
+        said = {}
+        for user, role, where in (
+            ("stranger", "restricted-control", "else"),
+            ("reader", "view-only", "shop"),
+            ("owner", "restricted-control", "shop"),
+        ):
+            for line in (
+                f"user create {user}",
+                f"grant create --subject {user} --role {role} --collection /Shared/{where}",
+                f"client create {user} --user {user} -o {cluster.root / user}",
+            ):
+                cluster.require("n1", line)
+            line, host = "stack replicate shop --yes", cluster.hosts["n1"]
+            said[user] = run_command(cluster.loop, host, line, cluster.root / user, "")
+        assert "nothing found in stack" in said["stranger"].errors
+        assert "volume.update" in said["reader"].errors
+        assert (said["owner"].code, said["owner"].errors) == (0, "")
+
+
 _SHAPES = (
     "",
     "--replicas 3",
@@ -180,7 +206,7 @@ def test_answer_is_what_happens(seed):
 
 
 def test_doctor_warns_of_a_route_that_one_node_takes_down():
-    """Because of its data, and of its name."""
+    """Because of its data, and of its name until the leader keeps that."""
     with open_cluster(3) as cluster:
         Player(cluster).perform("cluster 3 0 replica route doctor")
         options = "-d --no-resolve-image --route blog.example.com:80 --name blog"
@@ -194,3 +220,10 @@ def test_doctor_warns_of_a_route_that_one_node_takes_down():
         assert (
             f"If node {other.name} dies, blog stops: the name blog.example.com leads only" in said
         )
+        address = f"swarm.public-address={other.address}"
+        cluster.require("n1", f"node update --label-add {address} {other.name}")
+        cluster.require(
+            "n1", f"node update --label-add swarm.public-address=192.0.2.9 {task.host.name}"
+        )
+        cluster.require("n1", "proxy enable --dns-name '*.example.com'")
+        assert "blog fails over" in cluster.require("n1", f"simulate --kill {other.name}")

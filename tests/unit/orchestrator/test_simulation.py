@@ -6,10 +6,10 @@ from collections import Counter
 import msgspec
 import pytest
 
-from manager.control.hypothetical_changes import Supposition, supposed
+from manager.control.hypothetical_changes import Supposition, keeps_quorum, supposed
 from manager.orchestrator.simulation import Simulation
 from manager.store import Transaction, View
-from proto.errors import InvalidError, NotFoundError, PreconditionError
+from proto.errors import InvalidError, NotFoundError
 from proto.ids import ClusterID, NodeID, ServiceID
 from proto.objects import (
     NANOSECONDS,
@@ -139,8 +139,8 @@ def test_without_a_quorum_no_task_would_move():
         tx.update(msgspec.structs.replace(node, role=NodeRole.MANAGER))
     view = tx.to_view()
     assert len(foretold(view, killed=("host0",)).arrivals) == 1
-    with pytest.raises(PreconditionError, match="1 of 3 managers would be left"):
-        foretold(view, killed=("host0", "host1"))
+    first, second, _ = (node.id for node in view.nodes)
+    assert (keeps_quorum(view, [first]), keeps_quorum(view, [first, second])) == (True, False)
 
 
 def test_thousands_of_tasks_take_a_moment():
