@@ -88,6 +88,24 @@ def store_chain(row: BackupSet, chain: LogChain) -> BackupSet:
     return replace(row, chains=(*(other for other in row.chains if other.id in used), chain))
 
 
+def end_chain(row: BackupSet) -> BackupSet:
+    """Have the next round begin a new chain, and so a base, as the target may have lost files."""
+    if (chain := get_chain(row)) is None:
+        return row
+    return store_chain(row, replace(chain, id="ended", digest=NO_DIGEST, reached_at=0.0))
+
+
+def has_gap(row: BackupSet, files: Iterable[LogFile]) -> bool:
+    """Tell whether the log that is being shipped could not be replayed onto its last base."""
+    chain = get_chain(row)
+    try:
+        for base in _list_bases(row, chain)[-1:] if chain else ():
+            plan_replay(row, base, files, 0.0)
+    except PreconditionError:
+        return True
+    return False
+
+
 def find_anchor(view: View, row: BackupSet) -> tuple[str, int]:
     """Return the chain and the position for a backup that is about to begin, if it is a base."""
     chain = get_chain(row)

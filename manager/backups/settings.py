@@ -8,6 +8,7 @@ from collections.abc import Iterable, Sequence
 import msgspec
 from msgspec.structs import replace
 
+from manager.backups.chains import end_chain
 from manager.backups.damage import forget_verifications
 from manager.backups.formertargets import adopt_records, remember_target
 from manager.backups.jobs import CANCELLED, READ_ONLY, VERIFY_SECONDS, end_job, list_open, queue_job
@@ -77,10 +78,13 @@ def has_other_writer(view: View, records: Iterable[str]) -> bool:
 
 
 def expect_losses(tx: Transaction) -> None:
-    """Make all verifications due, as the target has lost its marker or was moved."""
+    """Make all verifications due, as the target has lost its marker or was moved.
+
+    A copy also lacks the log that was shipped while it was made.
+    """
     tx.allow_parts()
     for row in [row for row in tx.table(BackupSet) if row.entries]:
-        tx.update(replace(row, verify_attempted_at=tx.now - VERIFY_SECONDS))
+        tx.update(replace(end_chain(row), verify_attempted_at=tx.now - VERIFY_SECONDS))
 
 
 def is_present_target(view: View, marker: Marker | None) -> bool:

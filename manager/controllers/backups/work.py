@@ -472,8 +472,16 @@ class Work:
 
     async def _verify(self, repository: Repository) -> None:
         message = await self._open_verification(repository).run(is_full=self.job.is_manual)
-        if repository.row.verify_error:
+        row = repository.row
+        if has_gap := bool(row.chains) and chains.has_gap(row, await repository.logs.list_files()):
+            await repository.change(chains.end_chain)
+            message += "; its log has a gap, and starts again with a new backup"
+        if row.verify_error:
             await self._store.update(lambda tx: jobs.record_failure(tx, self.job.id, message))
+        elif has_gap:
+            await self._store.update(
+                lambda tx: jobs.end_job(tx, self.job.id, message, is_failed=True)
+            )
         else:
             await self._store.update(lambda tx: self._finish(tx, message))
 

@@ -137,7 +137,7 @@ def test_outage_of_the_target_opens_an_alert_and_the_log_catches_up(story):
 
 
 def test_restore_in_place_begins_a_chain_and_keeps_the_former(story):
-    """A gap then fails a restore, which changes nothing."""
+    """A gap then fails a restore, which changes nothing, until a verification has found it."""
     good = story.now
     story.cluster.wait(20)
     undone = story.now
@@ -154,3 +154,6 @@ def test_restore_in_place_begins_a_chain_and_keeps_the_former(story):
     before = story.read_volume(_NAME)
     assert "has a gap" in story.restore(story.now).errors
     assert story.read_volume(_NAME)[: len(before)] == before
+    assert "its log has a gap" in story.cluster.run("n1", "backup-target verify").errors
+    story.cluster.wait(50)
+    story.check_moment(story.now, undone=(good, story.postgres.commits[first]))

@@ -10,13 +10,13 @@ from msgspec.structs import replace
 
 from cli.commands.backups.moments import describe_moment, parse_moment
 from cli.errors import CommandError
-from manager.backups import chains
+from manager.backups import chains, settings
 from manager.controllers.backups.layout import is_foreign
 from proto.databases import wal, walcommands
 from proto.errors import InvalidError, PreconditionError, RuntimeFailedError
 from proto.objects import BackupEntry, BackupSet, LogChain
 from proto.volumes.backuplabels import parse_policy
-from tests.unit.backups.conftest import DAY
+from tests.unit.backups.conftest import DAY, KEYS, TARGET
 from worker.backups.datadirectory import DataDirectory, has_slot
 from worker.backups.logfiles import NO_DIGEST, LogFile, open_file, parse_name, seal_file
 from worker.backups.messages import DatabaseState
@@ -105,6 +105,17 @@ def test_chain_asks_for_one_base_unless_its_target_is_a_former_one():
     assert not chains.needs_base(replace(row, entries=(replace(BASE, flaw="late"),)))
     assert not chains.needs_base(replace(row, attempted_at=1.0))
     assert not chains.needs_base(replace(row, chains=(replace(CHAIN, digest=NO_DIGEST),)))
+
+
+def test_copied_target_ends_the_chain_and_keeps_its_period(story):
+    """The copy lacks what was shipped last."""
+    set_id = story.deploy_volume("db", labels={LABEL: "true"})
+    story.put(replace(story.get(set_id), entries=(BASE,), chains=(CHAIN,)))
+    assert chains.can_continue(story.get(set_id), STATE)
+    moved = replace(TARGET, url="/mnt/copy")
+    story.run(lambda tx: settings.store_target(tx, moved, KEYS, story.rng))
+    assert not chains.can_continue(story.get(set_id), STATE)
+    assert chains.list_periods(story.get(set_id)) == [(251, 650)]
 
 
 def test_log_expires_a_week_after_the_next_base():
