@@ -73,10 +73,10 @@ def find_difference(own: bytes, stored: bytes) -> int | None:
 def is_end_of_log(own: bytes, offset: int) -> bool:
     """Tell whether the log in some blocks may end where they first differ from a longer log.
 
-    The rest of a written block has zeros. Later ones have zeros too, or an earlier segment's data.
+    A written block has zeros there, perhaps before the record of a faster session. A later block
+    may have the data of an earlier segment.
     """
-    within = offset % _BLOCK_BYTES
-    return within < _PAGE_HEADER_BYTES or not any(own[offset : offset - within + _BLOCK_BYTES])
+    return offset % _BLOCK_BYTES < _PAGE_HEADER_BYTES or not any(own[offset : offset + 1])
 
 
 def has_replayed(reached: int, end: int, segment_bytes: int, read: Callable[[int], bytes]) -> bool:

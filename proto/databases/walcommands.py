@@ -131,7 +131,7 @@ def build_replay(directory: str, options: Sequence[str], moment: float) -> str:
         "extract(epoch FROM pg_last_xact_replay_timestamp()) AS committed"
     )
     server = shlex.join(("postgres", "--single", "-D", directory, *options, *own, "template0"))
-    return f"echo {shlex.quote(query)} | {server}"
+    return f"exec {server} <<'END'\n{query}\nEND\n"
 
 
 class Replayed(NamedTuple):

@@ -98,7 +98,7 @@ class DataDirectory(NamedTuple):
                     file.write(memoryview(log)[first - start : last - start])
 
     def lacks_log(self, start: int, end: int) -> bool:
-        """Tell whether that folder has log beyond the directory's own.
+        """Tell whether that folder has log beyond the directory's own; `start` is a segment's.
 
         Raises:
             RuntimeFailedError: they are of different histories, or have nothing in common.

@@ -22,9 +22,11 @@ async def replay_log(session: Session, order: m.RestoreBackup, replay: m.Replay)
     host, staging = session.host, m.name_staging_volume(order.job_id)
     directory = DataDirectory(Path(host.agent.volumes.inspect(staging).path), replay.chain)
     await run_on_disk(directory.create_replay_folder)
-    await _fetch_log(session, directory, order.password, replay)
+    # The first file may begin within a segment, which must not replace the backup's whole one.
+    start = replay.start + -replay.start % replay.chain.segment_bytes
+    await _fetch_log(session, directory, order.password, replay, start)
     committed_at = 0.0
-    if await run_on_disk(partial(directory.lacks_log, replay.start, replay.end)):
+    if await run_on_disk(partial(directory.lacks_log, start, replay.end)):
         await run_on_disk(directory.begin_replay)
         session.begin_step("starting a task for the log")
         container = container_id_of(TaskID(await session.ask(m.StartReplay())))
@@ -37,10 +39,11 @@ async def replay_log(session: Session, order: m.RestoreBackup, replay: m.Replay)
 
 
 async def _fetch_log(
-    session: Session, directory: DataDirectory, password: str, replay: m.Replay
+    session: Session, directory: DataDirectory, password: str, replay: m.Replay, start: int
 ) -> None:
     def write(file: LogFile, content: bytes) -> None:
-        directory.write_log(file.start, open_file(file, password, content))
+        skipped = max(start - file.start, 0)
+        directory.write_log(file.start + skipped, open_file(file, password, content)[skipped:])
 
     session.begin_step("fetching the log")
     position = replay.start

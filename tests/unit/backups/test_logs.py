@@ -161,6 +161,7 @@ def test_file_opens_only_with_its_name_and_password():
     ("own", "lacks"),
     [
         (b"a" * 5000, True),
+        (b"a" * 5000 + bytes(50) + b"a" * 50, True),
         (b"a" * 8192 + b"recycled" * 512, True),
         (b"a" * 20_000, False),
         (b"a" * 30_000, False),
@@ -168,7 +169,7 @@ def test_file_opens_only_with_its_name_and_password():
         (b"other", None),
         (None, None),
     ],
-    ids=["shorter", "recycled", "same", "longer", "diverged", "foreign", "missing"],
+    ids=["shorter", "unfinished", "recycled", "same", "longer", "diverged", "foreign", "missing"],
 )
 def test_base_is_compared_with_the_stored_log(tmp_path, own, lacks):
     """Only a log that continues it is replayed."""

@@ -62,6 +62,8 @@ class _Directory:
 
     def replay(self, moment):
         """Return the position that was reached; None if no commit follows the moment."""
+        for file in (self.path / walcommands.REPLAY_FOLDER).iterdir():
+            assert any(file.read_bytes()[:4]), "the server would panic: a segment lacks its start"
         while True:
             position = self.state["position"]
             segment = self._find_segment(walcommands.REPLAY_FOLDER, position)
@@ -73,6 +75,9 @@ class _Directory:
         if moment and not size:
             return None
         self.state["timeline"] += 1
+        self._find_segment(wal.WAL_FOLDER, position).write_bytes(
+            content[: position % _SEGMENT_BYTES]
+        )
         self.append(0, moment)
         return position
 
