@@ -27,7 +27,7 @@ from proto.objects import (
 )
 from proto.services.choices import BACKUP_CHECK_LABEL
 from proto.states import TaskState
-from proto.volumes.backuplabels import RESTORE_LABEL
+from proto.volumes.backuplabels import read_commands
 
 
 class Runner(NamedTuple):
@@ -77,7 +77,7 @@ def _choose_restore_command(
         task.node_id == row.node_id and task.status.state is task.desired_state is TaskState.RUNNING
         for task in view.tasks.find("service_id", service.id)
     )
-    declared = max(mount.volume_labels.get(RESTORE_LABEL, "") for mount in mounts).strip()
+    declared = max(read_commands(mount.volume_labels).restore for mount in mounts)
     return (row.restore_command or declared) if is_labelled else (declared or row.restore_command)
 
 

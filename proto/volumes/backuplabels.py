@@ -6,6 +6,7 @@ import re
 from collections.abc import Mapping
 from typing import NamedTuple
 
+from proto.databases.dumps import NAMED_DUMPS, Commands
 from proto.errors import InvalidError
 from proto.parsing.units.durations import read_seconds
 from proto.services.choices import (
@@ -89,6 +90,13 @@ def parse_retention(text: str) -> Retention:
     return Retention(within, counts)
 
 
+def read_commands(labels: Mapping[str, str]) -> Commands:
+    """Return a volume's commands, or "". A restore command outranks that of a named dump."""
+    dump, restore = labels.get(DUMP_LABEL, "").strip(), labels.get(RESTORE_LABEL, "").strip()
+    named = NAMED_DUMPS.get(dump, Commands(dump, ""))
+    return Commands(named.dump, restore or named.restore)
+
+
 def parse_policy(labels: Mapping[str, str]) -> BackupPolicy:
     """Read the labels of a volume.
 
@@ -101,12 +109,12 @@ def parse_policy(labels: Mapping[str, str]) -> BackupPolicy:
             raise InvalidError(f"unknown volume label {quoted(label)}{hint}")
     ENABLED.check(labels, "volume")
     METHOD.check(labels, "volume")
-    dump, restore = labels.get(DUMP_LABEL, "").strip(), labels.get(RESTORE_LABEL, "").strip()
+    dump, restore = read_commands(labels)
     method = labels.get(METHOD.label, DUMP if dump or restore else PAUSE)
     if method == DUMP and not (dump and restore):
         raise InvalidError(
             f"the backup method dump needs two commands, in the volume labels {DUMP_LABEL} and "
-            f"{RESTORE_LABEL}"
+            f"{RESTORE_LABEL}, or in the first one of the names {', '.join(NAMED_DUMPS)}"
         )
     if SCHEDULE_LABEL in labels:
         parse_schedule(labels[SCHEDULE_LABEL]).check()

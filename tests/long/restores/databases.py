@@ -7,6 +7,7 @@ from typing import NamedTuple
 
 import yaml
 
+from proto.databases.dumps import NAMED_DUMPS
 from tests.integration.backups.conftest import wait_for
 from tests.long.application.images import make_image
 
@@ -24,7 +25,6 @@ _HEADINGS = {
     "postgres": "PostgreSQL",
     "mariadb": "MariaDB",
     "mysql": "MySQL",
-    "one database": "One database of MariaDB or MySQL",
     "redis": "Redis",
     "sqlite": "SQLite",
 }
@@ -74,6 +74,8 @@ def write_image(archive, kinds):
 
 def read_recipe(kind, name="backups"):
     """Return the labels of the volume in a section of the manual."""
+    if name == "backups" and kind in NAMED_DUMPS:
+        return {"swarm.backup.dump": kind}
     page = (HERE.parents[2] / f"docs/{name}.md").read_text()
     found = re.search(
         rf"^### {_HEADINGS[kind]}\n.*?^```yaml\n(.*?)^```", page, re.MULTILINE | re.DOTALL

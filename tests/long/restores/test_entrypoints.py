@@ -7,6 +7,7 @@ import shlex
 import pytest
 import yaml
 
+from proto.databases.dumps import NAMED_DUMPS
 from tests.integration.backups.conftest import (
     create_service,
     find_content,
@@ -283,13 +284,13 @@ def test_one_database_comes_back_without_the_password_of_root(server, image, var
         echo 'CREATE VIEW of_root AS SELECT 1; CREATE PROCEDURE of_root() DO 1' | run_sql
         printf %s "$MYSQL_ROOT_PASSWORD" >/tmp/generated
     """
-    server.deploy(image, variables, read_recipe("one database"), script=script)
+    server.deploy(image, variables, read_recipe("mysql-database"), script=script)
     server.use_mysql("shop")
     done = server.swarm("volume", "backup", server.name, check=False)
     assert "only root can restore what root@localhost has defined" in done.stderr
-    root = read_recipe("mariadb" if image is MARIADB else "mysql")["swarm.backup.dump"]
-    done = server.run(root.replace("$$", "$"), check=False)
-    assert (done.returncode, "use the recipe for one database" in done.stderr) == (1, True)
+    root = NAMED_DUMPS["mariadb" if image is MARIADB else "mysql"].dump
+    done = server.run(root, check=False)
+    assert (done.returncode, "use the dump mysql-database" in done.stderr) == (1, True)
 
     is_hashed = "MARIADB_ROOT_PASSWORD_HASH" in variables
     password = "hashed" if is_hashed else "$(cat /tmp/generated)"
