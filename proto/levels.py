@@ -20,6 +20,7 @@ ADDITIONS = frozenset(
     {
         "BackupEntry.chain",
         "BackupEntry.log_position",
+        "BackupEntry.password_digest",
         "BackupJob.moment",
         "BackupJob.replays_log",
         "BackupKeys.is_successor",
@@ -36,6 +37,7 @@ ADDITIONS = frozenset(
         "Cluster.unfenced_services",
         "ClusterSpec.encrypts_traffic",
         "ClusterSpec.reach",
+        "DatabaseUpgrade",
         "DnsName",
         "DnsSettings.credentials",
         "DnsSettings.names",
@@ -53,6 +55,7 @@ ADDITIONS = frozenset(
         "NodeDescription.is_address_lost",
         "NodeDescription.is_tunnel_slow",
         "Ownership.is_fenced",
+        "PasswordChange",
         "ProjectMount.uses",
         "RebootOutcome",
         "RebootRun",
@@ -62,7 +65,9 @@ ADDITIONS = frozenset(
         "ServiceSpecVersion.is_cleared",
         "StackVariables.accepted",
         "Unreachable",
+        "UpdateCause.PASSWORD_KEPT",
         "VolumeBinding.hostnames",
+        "WaitKind.DATABASE",
         "Webhook.author",
         "Webhook.author_id",
     }

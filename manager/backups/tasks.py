@@ -10,6 +10,7 @@ from manager.backups.runners import Runner, expand_templates, find_replay_path, 
 from manager.control.services.control import write_creation
 from manager.control.specs import service_changes
 from manager.store import Transaction, View
+from manager.store.database_passwords import await_password
 from manager.store.interruptions.lifecycle import (
     advance_interruption,
     begin_interruption,
@@ -37,6 +38,7 @@ from proto.objects import (
     StopReason,
     is_job,
 )
+from proto.objects.backups import RESTORE
 from proto.services.restarts import is_moved
 from proto.states import TaskState
 from proto.volumes.copies import make_scratch
@@ -91,6 +93,8 @@ def follow_tasks(tx: Transaction, job_id: str) -> None:
     """Store whether the tasks of a job that has ended run again."""
     if (job := tx.table(BackupJob).get(job_id)) is not None:
         interruption = advance_interruption(tx, job.interruption, job.state, tx.now)
+        if job.kind == RESTORE and interruption is not None:
+            interruption = await_password(tx, interruption, job.node_id, job.name)
         if interruption != job.interruption:
             tx.update(replace(job, interruption=interruption))
 
@@ -122,7 +126,7 @@ def create_helper(
     mounts = tuple(
         replace(mount, source=name, volume_labels=UNSCHEDULED, volume_driver=Driver())
         if (mount.type, mount.source) == ("volume", source)
-        else _isolate_mount(mount)
+        else isolate_mount(mount)
         for mount in task.container.mounts
     )
     task = replace(task, container=replace(task.container, mounts=mounts), networks=())
@@ -155,7 +159,8 @@ def add_helper(tx: Transaction, job_id: str, node_id: NodeID, runner: Runner) ->
     write_creation(tx, helper)
 
 
-def _isolate_mount(mount: Mount) -> Mount:
+def isolate_mount(mount: Mount) -> Mount:
+    """Return a mount through which a helper can change no data."""
     if mount.type == "volume" and mount.may_keep_writes:
         return make_scratch(mount)
     return replace(mount, read_only=True) if mount.type == "bind" else mount

@@ -11,11 +11,13 @@ from proto.objects import (
     CacheSettings,
     Cluster,
     ClusterImage,
+    DatabaseUpgrade,
     Delivery,
     GitDeployment,
     IssuerSettings,
     LocalVolume,
     Node,
+    PasswordChange,
     PrivateCA,
     ReplicatedVolume,
     Repository,
@@ -119,6 +121,18 @@ def _load_following() -> Loop:
 
 def _has_moving(view: View) -> bool:
     return bool(view.services.count("moving", True))
+
+
+def _load_upgrades() -> Loop:
+    from manager.controllers.databases.upgrades import keep_upgrades
+
+    return keep_upgrades
+
+
+def _load_passwords() -> Loop:
+    from manager.controllers.databases.passwords import keep_passwords
+
+    return keep_passwords
 
 
 def _load_volumes() -> Loop:
@@ -230,6 +244,8 @@ BACKUPS = Controller("backups", (BackupTarget,), _load_backups)
 LOGS = Controller("database logs", (BackupSet,), _load_logs, is_needed=_has_logs)
 REPLICATION = Controller("replication", (ReplicatedVolume, VolumeOperation), _load_replication)
 FOLLOWING = Controller("following volumes", (Service,), _load_following, is_needed=_has_moving)
+UPGRADES = Controller("database upgrades", (DatabaseUpgrade,), _load_upgrades)
+PASSWORDS = Controller("database passwords", (PasswordChange,), _load_passwords)
 VOLUMES = Controller("volumes", (Node, LocalVolume), _load_volumes, is_needed=_has_volumes)
 PATHS = Controller("paths", (Service,), _load_paths, is_needed=_has_untied)
 SPREADING = Controller("spreading", (Node, Service), _load_spreading, is_needed=_can_spread)
@@ -250,4 +266,5 @@ CONTROLLERS = (
     *(ALERTS, LOCAL_ALERTS, BACKUPS, REPLICATION, FOLLOWING, VOLUMES, SPREADING, GIT, TAGS),
     *(ROLLOUTS, STATUSES, PATHS, REACHABILITY, LOGS),
     *(RUNS, NAMES, REBOOTS),
+    *(UPGRADES, PASSWORDS),
 )

@@ -65,8 +65,10 @@ from proto.errors import InvalidError, NotFoundError, PreconditionError, SwarmEr
 from proto.ids import NodeID, ServiceID, TaskID
 from proto.objects import (
     Cluster,
+    DatabaseUpgrade,
     LocalVolume,
     Node,
+    PasswordChange,
     ReplicatedVolume,
     Service,
     Task,
@@ -82,7 +84,17 @@ log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 # What says that one change cannot be made, and nothing about others.
 _REFUSED = (InvalidError, NotFoundError, PreconditionError)
 
-_WATCHED = (Service, Task, Node, Cluster, ReplicatedVolume, VolumeOperation, LocalVolume)
+_WATCHED = (
+    Service,
+    Task,
+    Node,
+    Cluster,
+    ReplicatedVolume,
+    VolumeOperation,
+    LocalVolume,
+    DatabaseUpgrade,
+    PasswordChange,
+)
 # How long the loop waits after a write failed, for example because the disk is full.
 RETRY_SECONDS = 1.0
 # How long it leaves a service alone whose pass has met a bug, unless the service changes.
@@ -285,7 +297,7 @@ class Orchestrator:
                 self._mark_concerned(changed.id)
             case Cluster() if _matters(event):
                 self._mark_all(self._store.view())
-            case ReplicatedVolume() | VolumeOperation():
+            case ReplicatedVolume() | VolumeOperation() | DatabaseUpgrade() | PasswordChange():
                 self._offer_room(list_affected(self._store.head(), changed))
             case LocalVolume():
                 self._has_room = True  # A task that waits for one node may belong on another now.

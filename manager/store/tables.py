@@ -44,6 +44,7 @@ from proto.objects import (
     ClusterImage,
     Collection,
     Config,
+    DatabaseUpgrade,
     Delivery,
     DisabledProxy,
     Dismissal,
@@ -66,6 +67,7 @@ from proto.objects import (
     Node,
     NodeRole,
     Object,
+    PasswordChange,
     PolledTag,
     PrivateCA,
     ProxySettings,
@@ -605,6 +607,24 @@ TRASHED_VOLUMES = TableSpec(
 LEFT_PROJECTS = TableSpec(
     64, "left_projects", "removed project", LeftProject, (Index("stack", lambda row: (row.stack,)),)
 )
+DATABASE_UPGRADES: TableSpec[DatabaseUpgrade] = TableSpec(
+    70,
+    "database_upgrades",
+    "upgrade of a database",
+    DatabaseUpgrade,
+    (
+        Index("service_id", lambda row: (row.service_id,)),
+        Index("stack", lambda row: (row.stack,)),
+        Index("helper", lambda row: (row.id, row.former_id)),
+    ),
+)
+PASSWORD_CHANGES: TableSpec[PasswordChange] = TableSpec(
+    71,
+    "password_changes",
+    "change of a password",
+    PasswordChange,
+    (Index("stack", lambda row: (row.stack,)),),
+)
 
 TABLES: tuple[TableSpec[Any], ...] = (
     *(CLUSTERS, NODES, SERVICES, SPEC_VERSIONS, TASKS, NETWORKS),
@@ -625,6 +645,7 @@ TABLES: tuple[TableSpec[Any], ...] = (
     RETIRING_SERVICES,
     TRASHED_VOLUMES,
     LEFT_PROJECTS,
+    *(DATABASE_UPGRADES, PASSWORD_CHANGES),
 )
 _DEFAULT_ACCESS_SETTINGS = AccessSettings()
 

@@ -67,6 +67,7 @@ from proto.objects.cluster import (
     root_certificates_pem,
     spec_version_id,
 )
+from proto.objects.databases import DatabaseUpgrade, PasswordChange, UpgradePhase
 from proto.objects.disk import DiskState, DiskStatus
 from proto.objects.files import (
     Config,
@@ -253,6 +254,7 @@ __all__ = [
     "ConfigReference",
     "ContainerSpec",
     "DNSConfig",
+    "DatabaseUpgrade",
     "Delivery",
     "Departure",
     "DeviceRate",
@@ -319,6 +321,7 @@ __all__ = [
     "ObservedDelay",
     "ObservedObject",
     "Ownership",
+    "PasswordChange",
     "Placement",
     "Platform",
     "PolledTag",
@@ -385,6 +388,7 @@ __all__ = [
     "UpdateReport",
     "UpdateState",
     "UpdateStatus",
+    "UpgradePhase",
     "UploadedBlob",
     "VolumeBinding",
     "VolumeContent",

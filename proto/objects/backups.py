@@ -109,6 +109,7 @@ class BackupEntry(Stored, frozen=True):
         flaw: why it is inconsistent or incomplete; "" for a good backup.
         damage, damaged_at: why it cannot be restored, and when a verification first found that.
         verified_at: when a verification, perhaps of a sample, last found no damage in it.
+        password_digest: of the password that its database's service had; "" without one.
         read_at: when one last read all its data.
         chain, log_position: the log that continues it, and how far that was stored when it began.
     """
@@ -126,6 +127,7 @@ class BackupEntry(Stored, frozen=True):
     read_at: float = 0.0
     chain: str = ""
     log_position: int = 0
+    password_digest: str = ""
 
 
 class LogChain(Stored, frozen=True):

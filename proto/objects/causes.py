@@ -100,6 +100,9 @@ class WaitKind(StrEnum):
     UNKNOWN = "unknown"
     """A manager of an earlier release has stored only a message."""
 
+    DATABASE = "database"
+    """The upgrade of a database's data, or the change of its password."""
+
 
 class UpdateCause(StrEnum):
     """Why an update or a rollback is in its state."""
@@ -128,6 +131,9 @@ class UpdateCause(StrEnum):
 
     UNKNOWN = "unknown"
     """A manager of an earlier release has stored a message that this one does not know."""
+
+    PASSWORD_KEPT = "password-kept"  # noqa: S105 -- a cause
+    """It has completed, but the database does not have the new password."""
 
     @property
     def is_failure(self) -> bool:

@@ -26,6 +26,7 @@ from proto.objects.backups import BackupJob, BackupKeys, BackupSet, BackupTarget
 from proto.objects.causes import FailureCause, StopReason, UpdateReport, WaitKind
 from proto.objects.certificates import AcmeAccount, IssuerSettings, ManagedCertificate, PrivateCA
 from proto.objects.clients import ClientCertificate
+from proto.objects.databases import DatabaseUpgrade, PasswordChange
 from proto.objects.disk import DiskStatus
 from proto.objects.dnsnames import DnsState
 from proto.objects.files import Config, FileVersion, Secret
@@ -865,6 +866,8 @@ Object = (
     | LocalVolume
     | TrashedVolume
     | LeftProject
+    | DatabaseUpgrade
+    | PasswordChange
 )
 
 ObservedObject = Cluster | Node | Service

@@ -23,6 +23,8 @@ class Harm(StrEnum):
     OVERRIDE_VARIABLE = "override-variable"
     UNSET_VARIABLE = "unset-variable"
     CHANGE_PASSWORD = "change-password"  # noqa: S105 -- a kind
+    UPGRADE_DATABASE = "upgrade-database"
+    DOWNGRADE_DATABASE = "downgrade-database"
     REVERT_SECRET = "revert-secret"  # noqa: S105 -- a kind
     OPEN_PORT = "open-port"
     DROP_RESTRICTION = "drop-restriction"

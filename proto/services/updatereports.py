@@ -26,6 +26,7 @@ _OPENINGS = {
     UpdateCause.ROLLBACK_REQUESTED: "manually requested rollback",
     UpdateCause.COMPLETED: "{verb} completed",
     UpdateCause.LEFT_PENDING: "{verb} completed" + UPDATE_LEFT_PENDING,
+    UpdateCause.PASSWORD_KEPT: "{verb} completed, but ",
     UpdateCause.PAUSED_BY_USER: "{verb} paused by a user",
     UpdateCause.CANCELLED: "{verb} cancelled by a user; updated tasks are kept",
     UpdateCause.STEP_PAUSE: UPDATE_PAUSED_AS_ASKED,

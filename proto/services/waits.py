@@ -85,6 +85,7 @@ _WORDING = {
     ),
     WaitKind.DEPLOYMENT: "waiting for the rest of its deployment to run",
     WaitKind.MIGRATION: "waiting for the earlier run, task {0}, to finish",
+    WaitKind.DATABASE: "waiting for {detail} of service {0}",
     WaitKind.TRIAL: "waiting for the end of the trial restore, since {detail}",
     WaitKind.BACKUP_RESTORE: "waiting for volume {0} to be restored from its backup",
     WaitKind.SNAPSHOT_RESTORE: "waiting for volume {0} to be restored from a snapshot",

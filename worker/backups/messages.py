@@ -8,7 +8,7 @@ connection, which begins with `Attach`.
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Annotated
+from typing import Annotated, override
 
 import msgspec
 
@@ -154,6 +154,50 @@ class DrillBackups(Message, frozen=True):
     only_reads: bool = False
 
 
+class UpgradeData(Message, frozen=True):
+    """Brings PostgreSQL's data to the version of a helper; the result is `Text`.
+
+    The fields are those of `DatabaseUpgrade`. Nodes of 0.4 know none of the next four orders.
+    """
+
+    job_id: str
+    former_id: str
+    name: str
+    former_name: str
+    collection: str
+
+
+class ReturnData(Message, frozen=True):
+    """Brings back the content from before an upgrade, of version `major`; the result is `Text`."""
+
+    name: str
+    former_name: str
+    major: int
+
+
+class FinishUpgrade(Message, frozen=True):
+    """Cleans up after either; the result is `Text`, with the version of the data in `name`."""
+
+    job_id: str
+    former_id: str
+    name: str
+    former_name: str
+
+
+class SetPassword(Message, frozen=True):
+    """Changes the password in a task's PostgreSQL; the result is `Text`."""
+
+    task_id: TaskID
+    password: bytes
+    former: bytes
+    wait_seconds: int
+
+    @override
+    def __repr__(self) -> str:
+        """Hide the passwords."""
+        return f"SetPassword({self.task_id})"
+
+
 class DiscardStaging(Message, frozen=True):
     """Removes what a restore that has failed left behind; the result is `Text`."""
 
@@ -194,6 +238,17 @@ class StopTasks(Message, frozen=True):
 
 class StartHelper(Message, frozen=True):
     """Asks for a task with the staging volume in place of the real one; the answer is its ID."""
+
+
+class StartFormer(Message, frozen=True):
+    """Asks for an isolated task of the former version, in place of the service's own."""
+
+
+class SwitchData(Message, frozen=True):
+    """Asks whether an upgrade may replace the content; from then on it cannot be cancelled."""
+
+    former_major: Annotated[int, msgspec.Meta(gt=0, lt=1000)]
+    major: Annotated[int, msgspec.Meta(gt=0, lt=1000)]
 
 
 class ShareMounts(Message, frozen=True):
@@ -288,8 +343,10 @@ class Snapshots(Message, frozen=True):
     results: Mapping[str, Snapshot | Failed]
 
 
+DatabaseOrder = UpgradeData | ReturnData | FinishUpgrade | SetPassword
 Order = (
     ListVolumes
+    | DatabaseOrder
     | ReadMarker
     | TakeBackup
     | TakeBackups
@@ -301,7 +358,7 @@ Order = (
     | DropSlot
 )
 Request = (
-    NeedRepository | StopTasks | StartHelper | StopHelper | ShareMounts | StartCheck | StartReplay
+    NeedRepository | StopTasks | StartHelper | StopHelper | ShareMounts | StartCheck | StartReplay | StartFormer | SwitchData
 )
 Result = Inventory | Snapshot | Snapshots | Restored | Text | Drilled | DatabaseState | LogPiece
 FromLeader = Order | Attach | Answer | Ping

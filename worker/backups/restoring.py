@@ -32,6 +32,7 @@ from worker.backups.space import Destination, check_copy_fits, check_fit, watch_
 from worker.copying.volumes import UNSCHEDULED, find_obstacle, find_volume
 from worker.runtime.api import Execution
 from worker.volume.access import name_taken
+from worker.volume.postgres import check_same_version
 from worker.volume.record import Volume
 
 
@@ -69,9 +70,12 @@ async def restore_backup(session: Session, order: RestoreBackup) -> Volume:
     await host.make_room(host.state_dir, order.size_bytes, order.collection)
     await fill_staging(session, restic, order, Destination(host.state_dir))
     staging = volumes.inspect(name_staging_volume(order.job_id))
+    is_served = any(task.has_process for task in host.find_tasks(order.name))
+    if volume is not None and is_served and not order.command:
+        await run_on_disk(partial(check_same_version, staging.path, volume.path))
     await run_on_disk(partial(sync_volume, Path(staging.path)))
     if volume is not None and volume.replica_id:
-        await _install_in_replica(session, volume, staging, order.job_id)
+        await install_in_replica(session, volume, staging, order.job_id)
         return volume
     async with session.stop_tasks(order.name):
         # Nothing is awaited from here to the exchange, so no container starts in between.
@@ -108,7 +112,7 @@ def _describe_replica(host: Host, volume: Volume) -> Destination:
     return Destination(Path(volume.path), volume.name, keeps_reserve=is_used)
 
 
-async def _install_in_replica(
+async def install_in_replica(
     session: Session, volume: Volume, staging: Volume, job_id: str
 ) -> None:
     """Make the staged files the state of a replicated volume, which keeps the former one."""

@@ -123,6 +123,8 @@ class VolumeBackups:
                 return await _take_inventory(host, order)
             case m.ReadMarker():
                 return Text(await jobthread.begin(Path(order.path, MARKER_NAME).read_text))
+            case m.UpgradeData() | m.ReturnData() | m.FinishUpgrade() | m.SetPassword():
+                return Text(await self._change_database(session, order))
             case m.TakeBackup():
                 # A dump interrupts no task, and its command must not hold up other teams.
                 turn = contextlib.nullcontext() if order.method == DUMP else self._lock("")
@@ -157,6 +159,22 @@ class VolumeBackups:
                 return Text()
             case _:
                 assert_never(order)
+
+    async def _change_database(self, session: Session, order: m.DatabaseOrder) -> str:
+        from worker.backups import scripts, upgrading  # noqa: PLC0415 -- backups need neither
+
+        if isinstance(order, m.SetPassword):
+            await scripts.set_password(session.host, order)
+            return ""
+        async with self._lock(order.former_name):
+            if isinstance(order, m.FinishUpgrade):
+                return str(await upgrading.finish_upgrade(session.host, order))
+            async with self._lock(order.name):
+                if isinstance(order, m.ReturnData):
+                    await upgrading.return_data(session, order)
+                else:
+                    await upgrading.upgrade_data(session, order)
+        return ""
 
     def _lock(self, name: str) -> asyncio.Lock:
         return self._locks.setdefault(name, asyncio.Lock())

@@ -49,7 +49,13 @@ from worker.images.api import Image, ImageConfig
 from worker.network.following import NetworkFollower
 from worker.network.networking import ContainerNetworks, NameSettings
 from worker.network.reach.policy import Scope
-from worker.runtime.api import NEW_NAMESPACE, ContainerMount, Runtime, UserNamespace
+from worker.runtime.api import (
+    NEW_NAMESPACE,
+    ContainerConfig,
+    ContainerMount,
+    Runtime,
+    UserNamespace,
+)
 from worker.runtime.mounts.binds import check_sources
 from worker.task.container import (
     NodeFacts,
@@ -456,6 +462,7 @@ class Runner:
             node_address=str(gateway.ip) if netns_path and gateway is not None else "127.0.0.1",
             user_namespace=own,
         )
+        await _check_data_version(assignment, config)
         files = files_of(assignment, contents, templates, config.env)
 
         async def create() -> None:
@@ -875,6 +882,16 @@ class _WorkFailedError(Exception):
     def __init__(self, sentence: str) -> None:
         super().__init__(sentence)
         self.sentence = sentence
+
+
+async def _check_data_version(assignment: Assignment, config: ContainerConfig) -> None:
+    """Reject a PostgreSQL that cannot read its data, while the task before it still runs."""
+    if any(text.startswith("PG_MAJOR=") for text in config.env):
+        from worker.volume.postgres import check_version  # noqa: PLC0415 -- only then
+
+        env = assignment.spec.task.container.env
+        has_own_path = any(text.startswith("PGDATA=") for text in env)
+        await jobthread.begin(partial(check_version, config, has_own_path=has_own_path))
 
 
 async def _isolate(assignment: Assignment, netns_path: str) -> None:

@@ -69,9 +69,14 @@ class _Wait:
         if (view.service["Spec"]["Mode"].get("Replicated") or {}).get("Replicas") == 0:
             query: dict[str, str | None] = {"filters": filters({"service": [self._id]})}
             common.await_end(self._console, query, "its containers")
+        self._warn_of_password(update)
         lines = [*step.lines, Line("verify", f"Service {self._reference} converged")]
         is_back = update.get("State") == "rollback_completed"
         return lines + [Line("rollback", update.get("Message", ""))] * is_back, True
+
+    def _warn_of_password(self, update: Mapping[str, Any]) -> None:
+        if update.get("Cause") == "password-kept":
+            self._console.warn(f"service {self._reference}: {update['Message']}")
 
     def _read_service(self) -> ServiceSnapshot:
         engine = self._console.engine

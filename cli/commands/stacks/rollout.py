@@ -32,6 +32,7 @@ class RolloutReport:
         self._has_addresses = has_addresses
         self._find_node = cache(partial(find_address, console))
         self._explained: set[str] = set()
+        self._warned: set[str] = set()
         self.with_ports: set[str] = set()
         self.with_routes: set[str] = set()
 
@@ -43,6 +44,11 @@ class RolloutReport:
             if failed and name not in self._explained and name in self._awaited:
                 self._explain(name, max(failed, key=lambda task: task["CreatedAt"]))
                 has_printed = True
+            update = view.service.get("UpdateStatus") or {}
+            is_new = name in self._awaited and name not in self._warned
+            if update.get("Cause") == "password-kept" and is_new:
+                self._warned.add(name)
+                self._console.warn(f"service {name}: {printable(update['Message'])}")
         if self._has_addresses:
             has_printed |= self._print_addresses(views)
         return has_printed

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
+from functools import partial
 from typing import NamedTuple
 
 from msgspec.structs import replace
@@ -43,7 +44,7 @@ class Findings(NamedTuple):
 
     consequences: tuple[Consequence, ...] = ()
     notes: tuple[str, ...] = ()
-    effects: tuple[Callable[[Transaction], None], ...] = ()
+    effects: tuple[Callable[[Transaction], object], ...] = ()
 
     @property
     def warnings(self) -> list[str]:
@@ -73,11 +74,21 @@ def find_consequences(change: Change) -> Findings:
         mounts,
         passwords,
         spread,
+        versions,
         writers,
     )
 
     plans = [constraints.plan_homes(change, old, new) for old, new in change.list_changed()]
+    labelled = _read_labels(change)
+    upgrades = [
+        versions.plan_version(
+            change, old, new, change.consent.accepted | labelled.get(new.spec.name, frozenset())
+        )
+        for old, new in change.pairs
+        if old is not None and new is not None
+    ]
     found += (
+        *(plan.consequence for plan in upgrades if plan.consequence),
         *(consequence for plan in plans for consequence in plan.consequences),
         *constraints.find_renamed_away(change),
         *constraints.find_stopped_tasks(change),
@@ -91,7 +102,12 @@ def find_consequences(change: Change) -> Findings:
         *passwords.find_changed_passwords(change),
     )
     notes = tuple(note for plan in plans for note in plan.notes)
-    return Findings(tuple(dict.fromkeys(found)), notes, tuple(plan.store for plan in plans))
+    effects: tuple[Callable[[Transaction], object], ...] = (
+        *(plan.store for plan in plans),
+        *(plan.store for plan in upgrades if plan.store),
+        partial(passwords.apply_passwords, change),
+    )
+    return Findings(tuple(dict.fromkeys(found)), notes, effects)
 
 
 def _has_more(change: Change, service: Service) -> bool:

@@ -108,7 +108,12 @@ def give_contents(tx: Transaction, service_id: ServiceID, numbers: Mapping[str, 
         # A new version would run the job again. Its next run has the new content.
         tx.update(msgspec.structs.replace(service, spec=spec), is_asked_for=True)
     else:
-        write_update(tx, updated(tx, service, spec, version=tx.version))
+        changed = updated(tx, service, spec, version=tx.version)
+        write_update(tx, changed)
+        if spec.task.container.mounts:
+            from manager.store.database_passwords import follow_password  # noqa: PLC0415 -- only then
+
+            follow_password(tx, service, changed)
     return True
 
 

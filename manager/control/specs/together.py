@@ -17,6 +17,7 @@ from msgspec.structs import replace
 
 from manager.access.caller import rights_in
 from manager.store import Transaction, View
+from manager.store.database_changes import is_helper
 from manager.store.tasks.spec_versions import amend_in_place
 from manager.store.volumes.locations import list_data_nodes
 from manager.store.volumes.paths import list_home_nodes
@@ -27,7 +28,6 @@ from proto.databases.detection import is_database_mount
 from proto.ids import NodeID, ServiceID
 from proto.monitoring.checks import some_of
 from proto.objects import (
-    BackupJob,
     Mount,
     Node,
     Service,
@@ -124,7 +124,7 @@ def find_untied_node(view: View, service: Service) -> NodeID:
     spec, tasks = service.spec, list(view.tasks.find("service_id", service.id))
     if HOME_LABEL in spec.labels or not (list_tied_paths(spec) and _may_be_tied(spec)):
         return NodeID("")
-    if service.run_of or service.id in view.table(BackupJob) or not any(map(has_run, tasks)):
+    if service.run_of or is_helper(view, service.id) or not any(map(has_run, tasks)):
         return NodeID("")
     nodes = _list_last_nodes(view, service)
     if count_replicas(spec) > 1:  # Replicas that a failure has gathered are still spread.

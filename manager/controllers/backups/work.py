@@ -35,6 +35,7 @@ from manager.controllers.backups.state import save_state
 from manager.controllers.backups.verification import Verification
 from manager.controllers.context import Context
 from manager.store import Transaction
+from manager.store.database_passwords import digest_password, follow_restore
 from manager.store.volumes.replicated.rows import find_volume, is_up
 from proto.access.collections import is_within_any
 from proto.channel.messages import Progress, Text
@@ -222,6 +223,9 @@ class Work:
             size_bytes=snapshot.size_bytes,
             added_bytes=snapshot.added_bytes,
             pause_seconds=snapshot.pause_seconds,
+            password_digest=digest_password(
+                self._store.view(), repository.row.node_id, repository.row.name, job.id
+            ),
             flaw=printable(snapshot.flaw, TEXT_CHARACTERS_MAX),
             chain=chain,
             log_position=position,
@@ -364,6 +368,7 @@ class Work:
             adopt_volume(tx, require_set(tx, row.id), node, replace(result.volume, name=job.name))
             if not result.is_skipped:
                 record_restore(tx, row.id)
+                follow_restore(tx, node.id, job.name, entry.password_digest)
             self._finish(tx, message + describe_unused(tx, node.id, job.name))
 
         await self._store.update(finish)

@@ -9,6 +9,7 @@ from manager.health.probation import PROBATION_SECONDS, find_creation
 from manager.health.related import get_stack
 from manager.orchestrator.rollout import config_of
 from manager.store import View
+from manager.store.database_changes import has_outgrown_previous
 from proto.objects import Service, UpdateCause, UpdateReport, UpdateState
 from proto.routing.outcomes import Outcome
 from proto.services.dependencies import Condition, dependencies_of
@@ -20,7 +21,7 @@ from scheduler import Difference, difference_of
 def may_return(view: View, service: Service, now: float) -> bool:
     """Tell whether a service's version is on probation, and would give way if it failed that."""
     status, previous, spec = service.update_status, service.previous_spec, service.spec
-    if status is None or previous is None or status.failure:
+    if status is None or previous is None or status.failure or has_outgrown_previous(view, service):
         return False
     is_recent = not has_elapsed(status.completed_at or now, PROBATION_SECONDS, now)
     if status.state not in {UpdateState.UPDATING, UpdateState.COMPLETED} or not is_recent:

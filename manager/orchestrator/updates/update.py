@@ -67,9 +67,11 @@ from manager.orchestrator.updates.status import (
 )
 from manager.orchestrator.updates.verdict import list_failures, stop_if_failed
 from manager.orchestrator.waits.dependencies import is_paused_by_gate
+from manager.store.database_changes import await_change
 from manager.store.tasks.slots import Slot, is_wanted, slot_of
 from proto.objects import (
     NANOSECONDS,
+    PasswordChange,
     Task,
     UpdateCause,
     UpdateState,
@@ -374,6 +376,11 @@ def _complete(draft: Draft, newest: Iterable[Task], spare: list[Task]) -> None:
     if due > draft.now:
         draft.wait(make_wait(WaitKind.MONITORING, Blocks.UPDATE, until=due))
         return
+    view = draft.context.view
+    password = None if view is None else view.table(PasswordChange).get(service.id)
+    if password and password.is_awaited:
+        draft.wait(await_change(service, password, Blocks.UPDATE))
+        return
     if not list_failures(draft):
         draft.service = replace(service, served_version=service.spec_version)
     for task in (task for task in spare if task.is_tentative):
@@ -382,5 +389,7 @@ def _complete(draft: Draft, newest: Iterable[Task], spare: list[Task]) -> None:
     if spare:
         detail = f"{len(spare)} of its tasks: {spare[0].status.err}"
         set_state(draft, state, UpdateCause.LEFT_PENDING, detail)
+    elif password and password.error:
+        set_state(draft, state, UpdateCause.PASSWORD_KEPT, password.error)
     else:
         set_state(draft, state, UpdateCause.COMPLETED)

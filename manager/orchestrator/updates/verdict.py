@@ -23,6 +23,7 @@ from manager.orchestrator.rollout import (
     is_unanswered,
 )
 from manager.orchestrator.updates.status import get_status, read_report, set_state
+from manager.store.database_changes import has_outgrown_previous
 from manager.store.tasks.slots import slot_of
 from manager.store.tasks.spec_versions import has_served, is_revertible
 from proto.objects import Service, Task, UpdateCause, UpdateState
@@ -88,7 +89,7 @@ def stop_if_failed(draft: Draft, failed: list[Task], stuck: list[Task], slot_cou
     cause, detail = _find_cause(draft, failed, stuck)
     if status.state is UpdateState.ROLLBACK_STARTED:
         set_state(draft, UpdateState.ROLLBACK_PAUSED, cause, detail)
-    elif service.previous_spec and (config.failure_action == "rollback" or _reverts(draft)):
+    elif service.previous_spec and _goes_back(draft, service):
         draft.service = replace(
             service,
             spec=service.previous_spec,
@@ -103,6 +104,13 @@ def stop_if_failed(draft: Draft, failed: list[Task], stuck: list[Task], slot_cou
     else:
         set_state(draft, UpdateState.PAUSED, cause, detail)
     return True
+
+
+def _goes_back(draft: Draft, service: Service) -> bool:
+    view = draft.context.view
+    if view is not None and has_outgrown_previous(view, service):
+        return False
+    return config_of(service).failure_action == "rollback" or _reverts(draft)
 
 
 def _reverts(draft: Draft) -> bool:

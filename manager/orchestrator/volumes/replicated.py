@@ -11,10 +11,13 @@ import msgspec
 
 from manager.orchestrator.plan import ServiceState
 from manager.store import View
+from manager.store.database_changes import list_concerned
 from manager.store.volumes.replicated.rows import VolumePin, find_pin, list_mounted, list_users
 from proto.ids import NodeID, ServiceID
 from proto.objects import (
+    DatabaseUpgrade,
     Node,
+    PasswordChange,
     ReplicatedVolume,
     Task,
     VolumeOperation,
@@ -100,8 +103,10 @@ def avoid_closed_node(pin: VolumePin, decision: Decision) -> Decision:
     return decision
 
 
-def list_affected(view: View, row: ReplicatedVolume | VolumeOperation) -> list[ServiceID]:
-    """Return the services whose pin a change of a row may have changed."""
+def list_affected(view: View, row: ReplicatedVolume | VolumeOperation | DatabaseUpgrade | PasswordChange) -> list[ServiceID]:
+    """Return the services whose pin or wait a change of a row may have changed."""
+    if isinstance(row, DatabaseUpgrade | PasswordChange):
+        return list_concerned(view, row)
     if isinstance(row, VolumeOperation):
         return sorted({user.service_id for user in row.users})
     users = list_users(view, row.name)

@@ -37,6 +37,7 @@ import msgspec
 from manager.orchestrator.plan import has_had_node, is_over
 from manager.store import View
 from manager.store.backup_sets import find_awaited_volume, find_restored_nodes, is_isolated
+from manager.store.database_changes import await_change, list_changing
 from manager.store.tasks.completion import (
     find_final_failure,
     has_completed,
@@ -291,7 +292,20 @@ def _find_end_of_migrations(view: View, start: Service) -> float:
 
 
 def list_update_waits(view: View, service: Service) -> list[Wait]:
-    """Return all that its update waits for, the failures and then the gates first."""
+    """Return all that its update waits for, beginning with databases, which have no timeout."""
+    gates = (
+        await_change(database, row, Blocks.UPDATE | Blocks.PLACE)
+        for row in list_changing(view, service)
+        if (database := view.services.get(row.service_id)) is not None
+        if database.id == service.id or not _is_in_cycle(view, database, service.id)
+        if service.is_one_off or not is_job(service.spec.mode)
+    )
+    unlimited = (msgspec.structs.replace(gate, since=inf) for gate in gates)
+    return [*unlimited, *list_dependency_waits(view, service)]
+
+
+def list_dependency_waits(view: View, service: Service) -> list[Wait]:
+    """Return those for its dependencies, the failures and then the gates first."""
     found = (
         _find_wait_for(view, service, name, other, condition)
         for name, other, condition in _list_update_conditions(view, service)

@@ -10,9 +10,10 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 
+from manager.store.database_changes import is_helper
 from manager.store.tables import View
 from proto.ids import NodeID
-from proto.objects import BackupJob, Homing, Mount, Node, ServiceSpec, Task, TaskSpec, is_job
+from proto.objects import Homing, Mount, Node, ServiceSpec, Task, TaskSpec, is_job
 from proto.services.choices import KEEP_VOLUMES, RUN_LABEL, VOLUME_STAY
 from scheduler import volumes_on_nodes
 from scheduler.constraints import parse_constraint
@@ -27,7 +28,7 @@ def keeps_volumes(view: View, service_id: str, spec: ServiceSpec) -> bool:
     if is_job(spec.mode):
         labels = spec.task.container.labels
         return KEEP_VOLUMES in labels and RUN_LABEL not in labels
-    return service_id not in view.table(BackupJob)
+    return not is_helper(view, service_id)
 
 
 def is_bound(spec: TaskSpec) -> bool:

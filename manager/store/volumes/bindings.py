@@ -9,6 +9,7 @@ from collections.abc import Iterable
 
 from msgspec.structs import replace
 
+from manager.store.database_changes import is_helper
 from manager.store.transaction import TRANSACTION_CHANGES_MAX, Transaction
 from manager.store.volumes import missing, rows, unwritten
 from manager.store.volumes.affinity import homing_for
@@ -16,7 +17,6 @@ from manager.store.volumes.hostnames import list_hostnames
 from manager.store.volumes.slots import BoundVolume, has_run, list_implied, list_task_volumes
 from proto.ids import NodeID
 from proto.objects import (
-    BackupJob,
     BackupSet,
     LocalVolume,
     ReplicatedMode,
@@ -147,7 +147,7 @@ def bind_slot(
     tx: Transaction, service: Service, bound: BoundVolume, *, is_planned: bool = False
 ) -> None:
     """Let a mount mean a volume from now on; `is_planned` if no task has run on it yet."""
-    if service.id in tx.table(BackupJob) or RUN_LABEL in service.spec.task.container.labels:
+    if is_helper(tx, service.id) or RUN_LABEL in service.spec.task.container.labels:
         return  # A run, or the helper of a restore or a drill, never comes back to its volumes.
     for former in _list_held(tx, service, bound):
         if former.id != bound.volume.id:

@@ -12,6 +12,7 @@ from functools import cached_property, partial
 from itertools import count, islice
 from typing import NamedTuple
 
+from manager.store.database_changes import is_helper
 from manager.store.tables import View
 from manager.store.volumes import missing, rows
 from manager.store.volumes.affinity import follow_constraints, homing_for, is_excluded, is_released
@@ -459,7 +460,7 @@ class ServiceVolumes:
         """Return the volume that a mount means, if that is gone and no task may do without it."""
         view = self.view
         is_spare = any(m.is_unwritten and m.source == mount.source for m in task.container.mounts)
-        if is_spare or mount.rule is MountRule.BOUND or self.service.id in view.table(BackupJob):
+        if is_spare or mount.rule is MountRule.BOUND or is_helper(view, self.service.id):
             return None
         if (own := self.find_binding(slot, mount.source, mount.name)) is not None:
             is_left = own.node_id in view.nodes and not self._is_kept(task, own)

@@ -6,6 +6,7 @@ from collections.abc import Iterator
 
 import msgspec
 
+from manager.store.database_changes import await_change, find_open_upgrade
 from manager.store.tables import View
 from manager.store.transaction import Transaction
 from manager.store.volumes.affinity import is_mount_bound
@@ -190,7 +191,16 @@ def _list_next_versions(view: View, row: ReplicatedVolume) -> Iterator[str]:
 
 
 def find_pin(view: View, service: Service) -> VolumePin | None:
-    """Return what replicated or moving volumes demand of a service; None if nothing."""
+    """Return what replicated, moving or upgraded volumes demand of a service; None if nothing."""
+    pin, upgrade = _find_volume_pin(view, service), find_open_upgrade(view, service.id)
+    if upgrade is None or not upgrade.stops_tasks:
+        return pin
+    pin, wait = pin or VolumePin(names=(upgrade.volume,)), await_change(service, upgrade, _TASKS)
+    closed = pin.node_id or upgrade.node_id
+    return msgspec.structs.replace(pin, closed=closed, reason=wait.reason, cause=wait)
+
+
+def _find_volume_pin(view: View, service: Service) -> VolumePin | None:
     for operation in list_migrations(view):
         if not operation.unchecked and any(
             user.service_id == service.id for user in operation.users

@@ -1,0 +1,1 @@
+"""The leader's loops for upgrades of PostgreSQL, and for its passwords."""

@@ -1,0 +1,1 @@
+"""The steps of upgrades of PostgreSQL, and of changes of its password."""
