@@ -66,6 +66,7 @@ ADDITIONS = frozenset(
         "StackVariables.accepted",
         "Unreachable",
         "UpdateCause.PASSWORD_KEPT",
+        "UpgradePhase",
         "VolumeBinding.hostnames",
         "WaitKind.DATABASE",
         "Webhook.author",

@@ -11,7 +11,14 @@ from manager.replication.observations import Observations
 from manager.replication.promotions import find_copy
 from manager.store import View
 from manager.store.volumes.replicated.rows import is_up
-from proto.objects import BackupJob, BackupSet, Node, ReplicatedVolume, VolumeOperation
+from proto.objects import (
+    BackupJob,
+    BackupSet,
+    DatabaseUpgrade,
+    Node,
+    ReplicatedVolume,
+    VolumeOperation,
+)
 from proto.objects.backups import RUNNING as BACKUP_RUNNING
 from proto.objects.replication import RUNNING
 
@@ -53,7 +60,7 @@ def find_failed_move(view: View, node: Node, since: float) -> str:
 
 
 def list_operations(view: View, node: Node, now: float) -> Iterator[str]:
-    """Yield the moves, migrations, backups and restores that involve a node.
+    """Yield the moves, migrations, backups, restores and upgrades that involve a node.
 
     One lasts until its tasks run again, since a volume goes back if they do not.
     """
@@ -66,6 +73,9 @@ def list_operations(view: View, node: Node, now: float) -> Iterator[str]:
         backups = view.table(BackupSet).get(job.set_id)
         if job.state == BACKUP_RUNNING and node.id in {job.node_id, backups and backups.node_id}:
             yield f"a {job.kind} of {job.title} is under way"
+    for upgrade in view.table(DatabaseUpgrade):
+        if upgrade.is_open and upgrade.node_id == node.id:
+            yield f"an upgrade of the database in volume {upgrade.volume} is under way"
 
 
 def list_unconfirmed(view: View, node: Node, seen: Observations | None) -> Iterator[str]:

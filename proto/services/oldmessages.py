@@ -47,7 +47,10 @@ _UPDATE_CAUSES = (
     (UpdateCause.PORT_TAKEN, "port "),
     (UpdateCause.ROLLBACK_REFUSED, ""),
     (UpdateCause.SERVICE_FAILED, ""),
-    (UpdateCause.TASK_STUCK, r"task \S+ did not start|volume \S+ could not be moved|the data could"),
+    (
+        UpdateCause.TASK_STUCK,
+        r"task \S+ did not start|volume \S+ could not be moved|the data could",
+    ),
     (UpdateCause.LEFT_PENDING, ""),
     (UpdateCause.PASSWORD_KEPT, ""),
     *((cause, "") for cause in UpdateCause if cause is not UpdateCause.TASK_STUCK),

@@ -177,6 +177,7 @@ OTHERS = (
         (f"SWARM_BACKUPS=28 {_PYTEST} -s tests/long/restores -k 'not test_disaster.py'",),
         programs=CONDA,
     ),
+    Suite("databases", 15, (f"{_PYTEST} tests/long/databases",), programs=CONDA),
     Suite("failovers", 5, (f"SWARM_FAILOVERS=6 {_PYTEST} -s tests/long/failovers/test_whole.py",)),
     Suite(
         "target-cuts",

@@ -28,6 +28,8 @@ OWN_LOOPS = {
         "backups/work:_ask_node",
         "backups/work:_plan_replay",
         "backups/work:_wait_for_helper",
+        "databases/upgrades:_reach",
+        "databases/upgrades:_wait",
         "git/repository:check_out",
         "images/peers:ask_leader",
         "images/publisher:replicate",

@@ -358,7 +358,15 @@ Order = (
     | DropSlot
 )
 Request = (
-    NeedRepository | StopTasks | StartHelper | StopHelper | ShareMounts | StartCheck | StartReplay | StartFormer | SwitchData
+    NeedRepository
+    | StopTasks
+    | StartHelper
+    | StopHelper
+    | ShareMounts
+    | StartCheck
+    | StartReplay
+    | StartFormer
+    | SwitchData
 )
 Result = Inventory | Snapshot | Snapshots | Restored | Text | Drilled | DatabaseState | LogPiece
 FromLeader = Order | Attach | Answer | Ping

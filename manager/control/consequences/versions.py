@@ -98,7 +98,9 @@ def plan_version(
     spec, served = (stored.spec, stored.spec_version) if stored else (old.spec, old.spec_version)
     case = _Case(view, old, new, spec.task.container, served)
     had, has = _read_versions(case)
-    if image == case.former.image or not _keeps_data(case):
+    tasks = list(view.tasks.find("service_id", old.id))
+    is_untried = stored is None and tasks and not any(task.status.running_at for task in tasks)
+    if image == case.former.image or is_untried or not _keeps_data(case):
         return VersionPlan()
     if had and has and has.is_before(had):
         plan = _plan_downgrade(case, had, has)

@@ -103,7 +103,9 @@ def avoid_closed_node(pin: VolumePin, decision: Decision) -> Decision:
     return decision
 
 
-def list_affected(view: View, row: ReplicatedVolume | VolumeOperation | DatabaseUpgrade | PasswordChange) -> list[ServiceID]:
+def list_affected(
+    view: View, row: ReplicatedVolume | VolumeOperation | DatabaseUpgrade | PasswordChange
+) -> list[ServiceID]:
     """Return the services whose pin or wait a change of a row may have changed."""
     if isinstance(row, DatabaseUpgrade | PasswordChange):
         return list_concerned(view, row)

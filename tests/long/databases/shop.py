@@ -11,6 +11,7 @@ from tests.support.databases.images import POSTGRES_15, POSTGRES_18, write_image
 
 SECONDS_MAX = 300
 FIRST = 'it\'s the "f1rst" \\one'
+INIT_SCRIPT = "/docker-entrypoint-initdb.d/schema.sql"
 _NUMBERS = itertools.count(1)
 _SCHEMA = """
     CREATE TABLE ledger (id serial PRIMARY KEY, note text UNIQUE);
@@ -62,7 +63,7 @@ class Shop:
             "environment": {"POSTGRES_USER": "shop", "POSTGRES_PASSWORD": password},
             "volumes": [
                 f"db:{path or image.volume}",
-                f"{self.directory}/schema.sql:/docker-entrypoint-initdb.d/schema.sql:ro",
+                f"{self.directory}/schema.sql:{INIT_SCRIPT}:ro",
             ],
             "healthcheck": {"test": "pg_isready -h 127.0.0.1", "interval": "0.5s", "retries": 200},
             "deploy": {} if is_replicated else {"placement": placement},
@@ -118,7 +119,9 @@ class Shop:
 
     def read_update(self):
         """Return the status of the database's update."""
-        return json.loads(self.swarm("service", "inspect", self.db).stdout)[0].get("UpdateStatus")
+        return json.loads(self.swarm("service", "inspect", self.db).stdout)[0].get(
+            "UpdateStatus", {}
+        )
 
     def await_tidiness(self):
         """Wait until no helper and no temporary volume is left."""

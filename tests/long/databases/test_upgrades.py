@@ -1,9 +1,10 @@
 """From PostgreSQL 15 to 18, and back, under a client's commits."""
 
 import pytest
+import yaml
 
 from tests.integration.backups.conftest import list_running, wait_for
-from tests.long.databases.shop import FIRST, Shop
+from tests.long.databases.shop import FIRST, INIT_SCRIPT, SECONDS_MAX, Shop
 from tests.support.databases.images import POSTGRES_15, POSTGRES_18
 
 UPGRADE, DOWNGRADE = "--accept=upgrade-database", "--accept=downgrade-database"
@@ -80,6 +81,47 @@ def test_node_refuses_an_image_whose_tag_names_no_version(shop):
     shop.check(18)
     done = shop.swarm("service", "rollback", shop.db, check=False)
     assert "the database loses all commits since" in done.stderr
+
+
+def test_project_folder_is_upgraded_by_up_and_its_old_backup_is_refused(shop):
+    """The database would stay down on those files."""
+
+    def up(image, *flags):
+        file = shop.write(
+            image, volumes=[f"./data:{image.volume}", f"./schema.sql:{INIT_SCRIPT}:ro"]
+        )
+        shop.swarm("up", "--resolve-image=never", "-p", shop.name, "-f", file, *flags)
+
+    up(POSTGRES_15)
+    shop.await_commits()
+    rows = shop.swarm("volume", "ls", "-q").stdout.split()
+    (name,) = (row for row in rows if row.startswith(f"{shop.name}_") and "data" in row)
+    shop.swarm("volume", "backup", name)
+    up(POSTGRES_18, UPGRADE)
+    done = shop.swarm("volume", "restore", name, check=False)
+    assert "the backup is of PostgreSQL 15" in done.stderr
+    shop.check(18)
+
+
+def test_dockers_client_gives_its_consent_with_the_label(shop):
+    """It is told so."""
+
+    def deploy(**contents):
+        file = shop.write(**contents)
+        stack = yaml.safe_load(file.read_text())
+        del stack["services"]["web"]["depends_on"]
+        file.write_text(yaml.safe_dump(stack | {"version": "3.8"}))
+        command = ("stack", "deploy", "--resolve-image=never", "-c", str(file), shop.name)
+        return shop.cluster.docker("m1", *command, check=False)
+
+    assert deploy().stderr == ""
+    shop.await_commits()
+    assert "swarm.accept=upgrade-database" in deploy(image=POSTGRES_18).stderr
+    labels = {"swarm.accept": "upgrade-database,change-password"}
+    assert deploy(image=POSTGRES_18, password="second", deploy={"labels": labels}).returncode == 0
+    wait_for(lambda: shop.read_update().get("State") == "completed", "it is upgraded", SECONDS_MAX)
+    shop.check(18)
+    assert shop.accepts("second")
 
 
 def test_replicated_volume_is_upgraded_and_returns_to_its_snapshot(server, tmp_path):

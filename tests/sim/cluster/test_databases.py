@@ -44,6 +44,11 @@ class Shop:
         line = f"stack deploy --resolve-image never {flags} -c compose.yml shop"
         return run_command(self.cluster.loop, self.cluster.hosts["n1"], line, bundle)
 
+    def agree_to_loss(self):
+        """Let the database return to the commits that are in the trash."""
+        (rows,) = (self.cluster.root / "n2").rglob(".trash-*/_data/rows")
+        self.postgres.former = rows.read_text()
+
     def strike(self, step, victim):
         """Kill something after so many further writes of the leader and scripts of the node."""
         self._trap = (self.steps + step, victim)
@@ -163,8 +168,7 @@ def test_rollback_returns_to_the_former_data_whatever_is_killed(victim):
         shop.settle()
 
     def roll_back(shop):
-        (rows,) = (shop.cluster.root / "n2").rglob(".trash-*/_data/rows")
-        shop.postgres.former = rows.read_text()
+        shop.agree_to_loss()
         shop.cluster.run("n1", f"service rollback -d --accept {RETURN} shop_db")
 
     for shop, found in _crash_at_each_step(victim, choose_cases(11, 1), roll_back, prepare):
@@ -246,3 +250,24 @@ def test_cluster_with_a_node_of_the_last_release_refuses_the_upgrade():
         outcome = shop.deploy(password="second", flags=f"-d --accept {PASSWORD}")
         assert (outcome.code, "first change the password in" in outcome.errors) == (0, True)
         assert shop.settle() == [("15", "first")]
+
+
+def test_restricted_user_upgrades_and_returns():
+    """The helpers have the rights of the service, and its collection."""
+    with mock.patch.object(host, "import_images", import_all_images), open_cluster(1) as cluster:
+        shop, bundle = Shop(cluster, "grant"), cluster.root / "member"
+        for line in (
+            "user create member",
+            "grant create --subject member --role restricted-control --collection /Shared/shop",
+            f"client create member --user member -o {bundle}",
+        ):
+            cluster.require("n1", line)
+        flags = "--detach=false --collection /Shared/shop"
+        outcome = shop.deploy(flags=flags, bundle=bundle)
+        assert outcome.code == 0, outcome.errors
+        cluster.wait(20)
+        outcome = shop.deploy(18, "second", f"{flags} --accept {UPGRADE},{PASSWORD}", bundle)
+        assert (outcome.code, shop.settle()) == (0, [("18", "second")]), outcome.errors
+        shop.agree_to_loss()
+        outcome = shop.deploy(15, "second", f"{flags} --accept {RETURN}", bundle)
+        assert (outcome.code, shop.settle()) == (0, [("15", "second")]), outcome.errors

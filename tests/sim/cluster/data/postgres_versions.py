@@ -34,7 +34,9 @@ async def import_all_images(store, archive):
     await import_images(store, archive)
     for major, path in PATHS.items():
         changes = [f"ENV PG_MAJOR={major} PGDATA={_DATA[major]}", f"VOLUME {path}"]
-        await store.import_rootfs(archive, f"postgres:{major}", changes=[*changes, 'CMD ["postgres"]'])
+        await store.import_rootfs(
+            archive, f"postgres:{major}", changes=[*changes, 'CMD ["postgres"]']
+        )
 
 
 class Postgres:
@@ -69,7 +71,9 @@ class Postgres:
     def describe(self):
         """Return the version and the password of each server that takes clients."""
         served = (_locate(c) for c in self.list_servers() if not c.name.startswith("swarm-"))
-        return [tuple((d / name).read_text() for name in ("PG_VERSION", "password")) for d in served]
+        return [
+            tuple((d / name).read_text() for name in ("PG_VERSION", "password")) for d in served
+        ]
 
     def _start(self, host, config):
         if config.argv != ("postgres",):
