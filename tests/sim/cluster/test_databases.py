@@ -258,6 +258,8 @@ def test_restricted_user_upgrades_and_returns():
         shop, bundle = Shop(cluster, "grant"), cluster.root / "member"
         for line in (
             "user create member",
+            "role create pictures --action image.use",
+            "grant create --subject member --role pictures --collection /",
             "grant create --subject member --role restricted-control --collection /Shared/shop",
             f"client create member --user member -o {bundle}",
         ):

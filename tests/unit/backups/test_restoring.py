@@ -18,6 +18,6 @@ async def test_installed_backup_gets_its_receipt_although_the_leader_is_lost(mon
     session, volume = Mock(stop_tasks=contextlib.nullcontext), Mock(path=tmp_path / "_data")
     session.host.find_tasks.return_value = []
     session.host.agent.gate().stage_state.return_value = contextlib.nullcontext(install)
-    work = asyncio.create_task(restoring._install_in_replica(session, volume, volume, "job"))
+    work = asyncio.create_task(restoring.install_in_replica(session, volume, volume, "job"))
     await asyncio.wait([work])
     assert swapping.is_restored_by(volume, "job")

@@ -41,6 +41,7 @@ MESSAGES = [
     ("paused", "port-taken", "update paused because it cannot be rolled back: port '80' is"),
     ("rollback_completed", "completed", "rollback completed"),
     ("completed", "left-pending", "update completed, but no node could take 1 of its tasks: x"),
+    ("completed", "password-kept", "update completed, but the password could not be changed"),
     ("paused", "unknown", "{a wording of the future}"),
 ]
 
