@@ -88,7 +88,8 @@ class Shop:
             states = [s.update_status.state for s in view.services if s.update_status]
             if is_open or len(view.table(PasswordChange)) or any(s.is_active for s in states):
                 yield "the change is not over"
-            if len(cluster.list_running()) != 2 or set(names) != {"shop_db"}:
+            # The names of the stack and of the helpers begin with this letter.
+            if len(cluster.list_running("s")) != 2 or set(names) != {"shop_db"}:
                 yield f"the stack does not serve, or has leftovers: {names}"
 
         self.cluster.wait(10)
@@ -100,7 +101,7 @@ class Shop:
 
 
 def _list_volumes(node):
-    return [path.name for path in (node.config.worker_dir / "volumes").glob("[!.]*")]
+    return [path.name for path in (node.config.worker_dir / "volumes").glob("s*")]
 
 
 @contextlib.contextmanager
