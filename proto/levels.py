@@ -64,6 +64,7 @@ ADDITIONS = frozenset(
         "Service.hostnames",
         "ServiceSpecVersion.is_cleared",
         "StackVariables.accepted",
+        "StackVariables.generated",
         "Unreachable",
         "UpdateCause.PASSWORD_KEPT",
         "UpgradePhase",

@@ -42,5 +42,6 @@ TABLES: dict[str, dict[str, Entry]] = {
         "rm": _REMOVE,
         "remove": _REMOVE._replace(hidden=True),
         "set": declare_command(cli.commands.git.env.SET, "Set variables of a stack"),
+        "show": declare_command(cli.commands.git.env.SHOW, "Print a generated variable"),
     },
 }

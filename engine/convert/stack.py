@@ -6,6 +6,7 @@ from typing import Any, Literal, override
 
 import msgspec
 
+from proto.deployments.generated import Recipe
 from proto.deployments.gitwire import CommitResult
 from proto.deployments.projects import WireProject
 from proto.deployments.stacks import Substitution
@@ -44,7 +45,8 @@ class WireDeployment(msgspec.Struct, frozen=True, rename="pascal", forbid_unknow
     in the cluster's own deployments from git. `Substitutions` names the variables that do not get
     their stored or last values. `Uploads` names the volumes that the client fills: a dry run says
     where, and a deployment is refused unless its tasks get their data. `Deferred` has the specs of
-    the files' other services, which are neither deployed nor removed.
+    the files' other services, which are neither deployed nor removed. `Generate` has the recipes of
+    secret variables that are made if the stack lacks them.
     """
 
     networks: list[Spec] = []
@@ -61,6 +63,7 @@ class WireDeployment(msgspec.Struct, frozen=True, rename="pascal", forbid_unknow
     substitutions: dict[str, Substitution] = {}
     uploads: list[str] = []
     deferred: list[Spec] = []
+    generate: dict[str, Recipe] = {}
 
     @override
     def __repr__(self) -> str:

@@ -28,6 +28,7 @@ from proto.deployments.gitwire import (
     WireGitLog,
     WireReview,
     WireSource,
+    WireVariable,
     WireVariables,
 )
 from proto.deployments.stacks import check_stack_name
@@ -112,6 +113,21 @@ ROUTES = (
             query=_COLLECTION | _PREVIEWS,
             request=VariablesChange,
             response=WireVariables,
+        ),
+    ),
+    Route(
+        "POST",
+        f"{_STACK}/variables/show",
+        call_late(engine.git.variables.show),
+        "stack.deploy",
+        ANY_STACK,
+        place=Place.LEADER,
+        retry=Kind.REPEATABLE,
+        audited_query=("collection", "variable"),
+        doc=Doc(
+            "Return the value of a generated variable; the audit log records this.",
+            query=_COLLECTION | {"variable": "Its name."},
+            response=WireVariable,
         ),
     ),
     Route(

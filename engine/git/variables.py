@@ -8,7 +8,7 @@ from engine.convert.consequences import read_consent
 from engine.gate.rights import act_for_caller
 from engine.gate.state import transact
 from engine.http.requests import attempt_of, backend_of, body_decoder, flag, json_response
-from manager.control.stacks.variables import change_variables, read_variables
+from manager.control.stacks.variables import change_variables, read_generated, read_variables
 from proto.deployments.gitwire import VariablesChange, WireVariable, WireVariables
 from proto.deployments.stacks import check_stack_name
 
@@ -37,6 +37,14 @@ async def list_variables(request: web.Request) -> web.StreamResponse:
             last_used=list(known.last_used),
         )
     )
+
+
+async def show(request: web.Request) -> web.StreamResponse:
+    """Return a generated variable with its value."""
+    act_for_caller(request)
+    view, name = backend_of(request).control().view(), request.query.get("variable", "")
+    value = read_generated(view, get_stack_name(request), name)
+    return json_response(WireVariable(name=name, value=value, secret=True))
 
 
 async def change(request: web.Request) -> web.StreamResponse:

@@ -31,6 +31,7 @@ from stack.report import LimitError, LoadError, Report
 from stack.schema.buildkey import is_built
 from stack.schema.used_names import undefined_names
 from stack.variables.dotenv import OptionalDotenv
+from stack.variables.generated import find_recipes
 from stack.variables.interpolation import ExpressionError, SecretVariableError, Variables
 from stack.variables.stored import StoredVariables, list_passed_on, list_unset
 
@@ -91,8 +92,9 @@ def converted(
     """
     files, warnings, texts = _Files(asked), list[str](), dict[str, str]()
     text, dotenv = files.text(f"{_DIRECTORY}/{MAIN_FILE}"), f"{_DIRECTORY}/{DOT_ENV}"
-    secrets = {*memory.secrets, *asked.secret_variables}
-    stored = StoredVariables(memory.values, secrets)
+    recipes = find_recipes([(MAIN_FILE, text)])
+    stored = StoredVariables(memory.values, {*memory.secrets, *asked.secret_variables}, recipes)
+    secrets = set(stored.secrets)
     # A new value of a secret variable must not reach a spec either.
     first = Variables(asked.variables, StoredVariables({}, secrets))
     from_file = OptionalDotenv(partial(files.text, dotenv), first, dotenv, warnings.append, stored)

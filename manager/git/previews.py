@@ -175,7 +175,7 @@ def _create(tx: Transaction, parent: StackSource, spec: SourceSpec, rng: random.
     forget_expired(tx, name_preview_images(collection))
     shared = get_variables(tx, parent.collection, parent.id, for_previews=True)
     own = get_variables(tx, collection, stack)
-    store_variables(tx, replace(own, values=shared.values, secrets=shared.secrets))
+    store_variables(tx, replace(own, values=shared.values, secrets=shared.secrets, generated=()))
     if parent.collection == ROOT and not parent.spec.preview_domain:
         # The parent's host needs no assignment there, but the preview's does.
         routed = tx.services.keys("route")

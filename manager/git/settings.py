@@ -140,6 +140,7 @@ def _move_variables(tx: Transaction, stack: str, collection: str) -> None:
         moved = old.values.keys() | old.secrets.keys()
         values = {name: value for name, value in new.values.items() if name not in moved}
         secrets = {name: value for name, value in new.secrets.items() if name not in moved}
+        new = replace(new, generated=(*(n for n in new.generated if n in secrets), *old.generated))
         store_variables(tx, replace(old, values={}, secrets={}))
         store_variables(
             tx, replace(new, values={**values, **old.values}, secrets={**secrets, **old.secrets})

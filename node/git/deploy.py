@@ -69,7 +69,7 @@ def deploy_commit(
     check_before_build(console, Flags(prune=True), job.stack, loaded, conversion, builds)
     objects, specs = objects_of(conversion, loaded.variables, read_content)
     digests, images = build_changed(console, job, builds)
-    secrets = [job.secrets[name] for name in objects.get("SecretVariables", {}).values()]
+    secrets = [job.secrets.get(name) for name in objects.get("SecretVariables", {}).values()]
     objects = _drop_seeds(objects, loaded)
     described = json.dumps([objects, specs, digests, secrets], sort_keys=True).encode()
     result = CommitResult(fingerprint=hashlib.sha256(described).hexdigest(), images=images)

@@ -27,6 +27,7 @@ from stack.report import LoadError
 from stack.schema.keys import BUILD
 from stack.schema.values import Spot
 from stack.variables.dotenv import OptionalDotenv
+from stack.variables.generated import find_recipes
 from stack.variables.interpolation import Variables
 from stack.variables.stored import StoredVariables, list_passed_on, list_unset
 
@@ -148,7 +149,8 @@ def _load_files(
 
     directory, files = _read_files(job, checkout, warn)
     host = {HOST_VARIABLE: job.host} if job.host else {}
-    stored, dotenv = StoredVariables(job.values | host, job.secrets), str(directory / DOT_ENV)
+    stored = StoredVariables(job.values | host, job.secrets, find_recipes(files))
+    dotenv = str(directory / DOT_ENV)
     committed = OptionalDotenv(partial(read, dotenv), stored, dotenv, warn)
     settings = LoadSettings(
         directory=str(directory),

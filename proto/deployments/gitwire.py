@@ -48,7 +48,7 @@ class _Wire(msgspec.Struct, frozen=True, kw_only=True, rename="pascal"):
 
 
 class WireVariable(_Wire, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """A variable. The value of a secret one is never returned."""
+    """A variable. No list has the value of a secret one."""
 
     name: str
     value: str = ""

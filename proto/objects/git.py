@@ -22,6 +22,8 @@ class StackVariables(Stored, frozen=True):
     secrets: Mapping[str, str] = {}
     # The harm that was accepted with a change of them, and that the next deployment may do.
     accepted: tuple[str, ...] = ()
+    # The secret ones whose values the cluster has made, and which a deployer may read.
+    generated: tuple[str, ...] = ()
 
     @override
     def __repr__(self) -> str:

@@ -8,12 +8,15 @@ import math
 from collections.abc import Callable, Iterable, Mapping
 from typing import Any
 
+import msgspec
+
 from proto.deployments.stacks import DEPLOYMENT_BYTES_MAX
 from proto.errors import InvalidError
 from proto.text import system_reason
 from stack.conversion.requests import NODE_NETWORKS, Body, Conversion, Wanted
 from stack.variables.interpolation import Variables
 from stack.variables.secret_references import is_variable_secret
+from stack.variables.stored import list_recipes
 
 SECTIONS = ("secrets", "configs")
 
@@ -99,6 +102,8 @@ def objects_of(
             spec | {"Data": base64.b64encode(contents.get(spec["Name"], b"")).decode()}
             for spec in _distinct(wanted.body for wanted, _ in files.values() if wanted.body)
         ]
+    if recipes := list_recipes(variables):
+        body["Generate"] = msgspec.to_builtins(recipes)
     return body, specs
 
 

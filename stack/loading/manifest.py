@@ -35,6 +35,7 @@ from stack.schema.restrictions import list_opened_networks, list_restrictions
 from stack.schema.used_names import used_names
 from stack.schema.values import Reader, Spot, anything, fields, mapping, text, unknown_key
 from stack.variables.dotenv import OptionalDotenv, read_dotenv
+from stack.variables.generated import GENERATE, read_section
 from stack.variables.interpolation import (
     ExpressionError,
     SecretVariableError,
@@ -328,6 +329,10 @@ class _Loader:
         if self._settings.is_compose and MOUNT_CHOICES in found:
             read = fields({MOUNT_CHOICES: self._read_mount_choices})
             found |= read({MOUNT_CHOICES: found.pop(MOUNT_CHOICES)}, top)
+        if GENERATE in found and self._parent:
+            top.fail(top.at(GENERATE).wrong("must be in the main file, not in an included one"))
+        elif GENERATE in found:
+            fields({GENERATE: read_section})({GENERATE: found[GENERATE]}, top)
         minor = found.pop("version", versions.LATEST)
         if minor < versions.LATEST:
             minor = max(minor, versions.minor_needed(top.positions))

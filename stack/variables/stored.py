@@ -6,6 +6,7 @@ import re
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from typing import Any, override
 
+from proto.deployments.generated import Recipe
 from proto.deployments.gitwire import HOST_VARIABLE
 from proto.deployments.stacks import Substitution, is_password_name
 from stack.compose_mode import PROJECT_MOUNT
@@ -16,34 +17,48 @@ _ASSIGNMENT = re.compile(r"""\b(\w{1,255})["']?(?:=|: {1,9})["']?\$\{?(\w{1,255}
 
 
 class StackSource(Mapping[str, str]):
-    """The base of mappings that hold a stack's own variables."""
+    """The base of mappings that hold a stack's own variables, with those to be generated."""
+
+    recipes: Mapping[str, Recipe] = {}
 
 
 class StoredVariables(StackSource):
     """Plain variables with their values, and secret ones, whose lookup raises an error."""
 
-    def __init__(self, values: Mapping[str, str], secrets: Collection[str] = ()) -> None:
+    def __init__(
+        self,
+        values: Mapping[str, str],
+        secrets: Collection[str] = (),
+        recipes: Mapping[str, Recipe] = {},
+    ) -> None:
         """Take the plain variables, and the names of the secret ones."""
         self._values = values
-        self._secrets = frozenset(secrets)
+        self.recipes = {n: r for n, r in recipes.items() if n not in values and n not in secrets}
+        self.secrets = frozenset(secrets).union(self.recipes)
 
     @override
     def __getitem__(self, name: str) -> str:
-        if name in self._secrets:
+        if name in self.secrets:
             raise SecretVariableError(name)
         return self._values[name]
 
     @override
     def __contains__(self, name: object) -> bool:
-        return name in self._secrets or name in self._values
+        return name in self.secrets or name in self._values
 
     @override
     def __iter__(self) -> Iterator[str]:
-        return iter([*self._values, *sorted(self._secrets)])
+        return iter([*self._values, *sorted(self.secrets)])
 
     @override
     def __len__(self) -> int:
-        return len(self._values) + len(self._secrets)
+        return len(self._values) + len(self.secrets)
+
+
+def list_recipes(variables: Mapping[str, str]) -> dict[str, Recipe]:
+    """Return how the leader makes the variables that the stack lacks."""
+    sources = variables.sources if isinstance(variables, Variables) else ()
+    return {n: r for s in sources if isinstance(s, StackSource) for n, r in s.recipes.items()}
 
 
 def read_stand_in(variables: Variables) -> dict[str, str]:

@@ -75,6 +75,13 @@ def _list(console: Console, flags: Flags, arguments: list[str]) -> None:
     common.show(console, flags, _VARIABLES, rows)
 
 
+def _show(console: Console, _flags: Flags, arguments: list[str]) -> None:
+    stack, name = arguments
+    path = f"{stack_path(checked_name(stack), 'variables')}/show"
+    console.line(console.engine.call("POST", path, {"variable": name})["Value"])
+
+
+SHOW = with_collection(Spec(_show, (), "[OPTIONS] STACK NAME", least=2, most=2))
 SET = with_collection(
     with_consent(
         Spec(

@@ -154,7 +154,7 @@ def survey_files(console: Console, found: FoundFiles, stack: str) -> Manifest:
     Raises:
         LoadError: not even its services can be read.
     """
-    variables = found.env.read_variables(ClusterVariables(console, lambda: stack))
+    variables = found.env.read_variables(ClusterVariables(console, stack, found.files))
     settings = replace(_build_settings(found, variables, stack), profiles=frozenset("*"))
     try:
         return load(found.files, settings)
@@ -195,7 +195,7 @@ def load_stack(
         name = name_project(found)
     elif stack == "":
         name = _find_name(found.files, found.env.read_variables())
-    stored, texts = ClusterVariables(console, lambda: name), dict[str, str]()
+    stored, texts = ClusterVariables(console, name, found.files), dict[str, str]()
     variables = _read_variables(console, found.env, stored)
     settings = replace(
         _build_settings(found, variables, name),

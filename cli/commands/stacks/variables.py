@@ -2,35 +2,40 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Iterable, Iterator
 from functools import cached_property
 from typing import Any, override
 
 from cli.commands.stacks.objects import stack_path
 from cli.program import Console
+from stack.variables.generated import find_recipes
 from stack.variables.stored import StackSource, StoredVariables
 
 
 class ClusterVariables(StackSource):
     """A stack's variables. The daemon is asked at the first lookup."""
 
-    def __init__(self, console: Console, find_name: Callable[[], str]) -> None:
-        """Begin without a request; `find_name` returns the stack's name, or "" if it has none."""
+    def __init__(self, console: Console, stack: str, files: Iterable[tuple[str, str]]) -> None:
+        """Begin without a request; `stack` is "" if it has no name. `files` may generate some."""
         self._console = console
-        self._find_name = find_name
+        self._stack = stack
+        self.recipes = find_recipes(files)
 
     @cached_property
     def answer(self) -> Any:
-        """The daemon's JSON; None if the stack has no name."""
-        if not (name := self._find_name()):
+        """The daemon's JSON, with those yet to be generated; None if the stack has no name."""
+        if not self._stack:
             return None
-        return self._console.engine.get(stack_path(name, "variables"))
+        answer = self._console.engine.get(stack_path(self._stack, "variables"))
+        lacking = self.recipes.keys() - {row["Name"] for row in answer["Variables"]}
+        answer["Variables"] += ({"Name": name, "Secret": True} for name in sorted(lacking))
+        return answer
 
     @cached_property
     def _stored(self) -> StoredVariables:
         rows = self.answer["Variables"] if self.answer else ()
         values = {row["Name"]: row["Value"] for row in rows if not row["Secret"]}
-        return StoredVariables(values, [row["Name"] for row in rows if row["Secret"]])
+        return StoredVariables(values, [row["Name"] for row in rows if row["Secret"]], self.recipes)
 
     @override
     def __getitem__(self, name: str) -> str:

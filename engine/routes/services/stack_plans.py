@@ -93,6 +93,7 @@ async def deployment_of(stack: str, wire: WireDeployment) -> Deployment:
         prunes=wire.prune,
         variables=tuple(sorted(set(wire.variables))[:STACK_OBJECTS_MAX]),
         secret_variables=wire.secret_variables,
+        recipes=wire.generate,
         substitutions=dict(sorted(wire.substitutions.items())[:STACK_OBJECTS_MAX]),
         uploads=tuple(sorted(set(wire.uploads))[:MOUNTS_MAX]),
     )

@@ -71,6 +71,7 @@ def find_consequences(change: Change) -> Findings:
     from manager.control.consequences import (  # noqa: PLC0415
         constraints,
         folders,
+        generated,
         mounts,
         passwords,
         spread,
@@ -97,6 +98,7 @@ def find_consequences(change: Change) -> Findings:
         *mounts.find_abandoned_folders(change),
         *mounts.find_anonymous_data(change),
         *spread.find_lost_spread(change),
+        *generated.find_late_variables(change),
         *writers.find_second_writers(change),
         *writers.find_taken_volumes(change),
         *passwords.find_changed_passwords(change),

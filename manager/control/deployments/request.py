@@ -10,6 +10,7 @@ import msgspec
 
 from manager.control.specs.registry_auth import AuthSource
 from manager.store import Transaction
+from proto.deployments.generated import Recipe
 from proto.deployments.stacks import Substitution, check_stack_name
 from proto.errors import DeniedError, InvalidError
 from proto.objects import FileSpec, NetworkSpec, RegistryAuth, ServiceSpec, StackProject
@@ -55,6 +56,7 @@ class Deployment(msgspec.Struct, frozen=True, kw_only=True):
         warnings: what is to be said to the user in any case.
         variables: the names of the variables for which the compose files had values.
         secret_variables: the stack's secret variables, by the names of the secrets that get them.
+        recipes: how to make secret variables that it lacks; `generated` names those that were.
         skips_one_offs: whether migrations count as done, as they do for a revision that has worked.
         project: None if the files were read with the meaning of `docker stack`.
         is_confirmed: whether it may change a stack of the other meaning, or of another project.
@@ -77,6 +79,8 @@ class Deployment(msgspec.Struct, frozen=True, kw_only=True):
     warnings: tuple[str, ...] = ()
     variables: tuple[str, ...] = ()
     secret_variables: Mapping[str, str] = {}
+    recipes: Mapping[str, Recipe] = {}
+    generated: tuple[str, ...] = ()
     skips_one_offs: bool = False
     project: StackProject | None = None
     is_confirmed: bool = False

@@ -39,7 +39,7 @@ from manager.control.stacks.revisions import (
 )
 from manager.control.stacks.rollouts import begin_rollout, check_on_failure
 from manager.control.stacks.specs import SpecChecks
-from manager.control.stacks.variables import fill_secrets, take_consent
+from manager.control.stacks.variables import fill_secrets, generate_variables, take_consent
 from manager.store import Store, Transaction, View
 from manager.store.git_sources import cancel_deployment, get_source, list_all_deployments
 from manager.store.stacks.revisions import has_objects, revisions_of
@@ -50,6 +50,7 @@ from proto.errors import InvalidError, PreconditionError
 from proto.ids import NodeID, ServiceID
 from proto.objects import RegistryAuth, ReplicatedVolume, StackRevision
 from proto.services.consequences import Client, Consent, Consequence
+from proto.world import get_world
 
 if TYPE_CHECKING:
     from manager.trust.review import Review
@@ -177,7 +178,7 @@ class StackControl:
                 await self._networks.wait_for_removals(network)
         return await self._run(
             deployment.stack,
-            lambda head: fill_secrets(head, deployment),
+            lambda tx: fill_secrets(tx, generate_variables(tx, deployment, get_world().secure_rng)),
             checks,
             origin,
             action="stack.deploy",
@@ -206,7 +207,7 @@ class StackControl:
             InvalidError: it cannot be restored; nothing was changed.
         """
 
-        def deployment_in(view: View) -> Deployment:
+        def deployment_in(view: Transaction) -> Deployment:
             deployment = restoring(view, revision_numbered(view, stack, number), auths)
             return replace(deployment, consent=consent)
 
@@ -225,7 +226,7 @@ class StackControl:
     async def _run(
         self,
         stack: str,
-        deployment_in: Callable[[View], Deployment],
+        deployment_in: Callable[[Transaction], Deployment],
         checks: SpecChecks,
         origin: Origin,
         *,
@@ -243,7 +244,7 @@ class StackControl:
             require_on_stack(view, stack, action)
             if action == "stack.deploy":
                 check_deployment_place(view, stack)
-            deployment, named = deployment_in(view), origin
+            deployment, named = deployment_in(target), origin
             if steps is not None:
                 named = origin._replace(description=steps.admit(target, deployment))
                 client = Client.AUTOMATIC_ROLLBACK if deployment.restores else Client.COMMIT
@@ -324,6 +325,9 @@ def _deploy(
     remove_unused_parts(tx, stack)
     is_plan = deployment.project is not None and is_dry_run
     notes = defaults.describe_gains(tx, deployment) if is_plan else []
+    if deployment.generated:
+        names = ", ".join(deployment.generated)
+        notes.append(f"{names}: generated once; `swarm stack env show {stack} NAME` prints a value")
     return Outcome(
         *(number, deployment.restores, view, tx.to_view(), old, new),
         services=tuple(wanted.spec.name for wanted in deployment.services),

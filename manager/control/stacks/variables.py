@@ -5,6 +5,7 @@ They are found by the collection and the name, so a stack of the same name elsew
 
 from __future__ import annotations
 
+import random
 import re
 from collections.abc import Mapping
 from typing import NamedTuple
@@ -26,7 +27,8 @@ from manager.store import Transaction, View
 from manager.store.git_sources import get_source, list_previews
 from manager.store.stacks.revisions import revisions_of
 from proto.access.collections import ROOT, parse_collection
-from proto.deployments.gitwire import VariablesChange
+from proto.deployments.generated import generate_value
+from proto.deployments.gitwire import VariablesChange, WireVariable
 from proto.errors import InvalidError, NotFoundError, ResourceExhaustedError
 from proto.levels import FEATURE_LEVEL
 from proto.objects import StackVariables, variables_id
@@ -106,15 +108,9 @@ def change_variables(
     Raises:
         SwarmError: a permission is missing, a name is invalid or unknown, or a limit is exceeded.
     """
-    rights = rights_in(tx)
-    require_on_stack(tx, stack, "stack.deploy")
-    check_deployment_place(tx, stack)
-    collection = checked_collection(tx, rights, find_collection(tx, stack), "stack.deploy")
+    collection = _require_control(tx, stack)
     if any(variable.secret for variable in change.set):
-        rights.require("secret.create", collection)
-    require_service_rights(tx, stack)
-    if (source := get_source(tx, stack)) is not None:
-        require_source_rights(tx, source)
+        rights_in(tx).require("secret.create", collection)
     row = get_variables(tx, collection, stack, for_previews=for_previews)
     for name in () if is_repeat else change.remove:
         if name not in row.values and name not in row.secrets:
@@ -129,6 +125,54 @@ def change_variables(
     store_variables(tx, _apply(row, change))
     for preview in list_previews(tx, stack) if for_previews else ():
         store_variables(tx, _apply(get_variables(tx, preview.collection, preview.id), change))
+
+
+def _require_control(view: View, stack: str) -> str:
+    """Refuse a caller who could not deploy all of a stack, and return its variables' collection."""
+    require_on_stack(view, stack, "stack.deploy")
+    check_deployment_place(view, stack)
+    place = find_collection(view, stack)
+    collection = checked_collection(view, rights_in(view), place, "stack.deploy")
+    require_service_rights(view, stack)
+    if (source := get_source(view, stack)) is not None:
+        require_source_rights(view, source)
+    return collection
+
+
+def generate_variables(tx: Transaction, deployment: Deployment, rng: random.Random) -> Deployment:
+    """Store the variables of a deployment's recipes that the stack lacks, and name them in it."""
+    if not deployment.recipes:
+        return deployment
+    place, rights = find_collection(tx, deployment.stack), rights_in(tx)
+    row = get_variables(tx, place, deployment.stack)
+    names = sorted(deployment.recipes.keys() - row.values.keys() - row.secrets.keys())
+    if not names:
+        return deployment
+    if len(names) > VARIABLES_MAX:
+        raise InvalidError(f"a stack can have {VARIABLES_MAX} variables")
+    rights.require("secret.create", checked_collection(tx, rights, place, "stack.deploy"))
+    values = {name: generate_value(deployment.recipes[name], rng) for name in names}
+    made = [WireVariable(name=name, value=value, secret=True) for name, value in values.items()]
+    row = _apply(row, VariablesChange(set=made))
+    note_use(tx, place)
+    tx.allow_parts()
+    store_variables(tx, replace(row, generated=(*row.generated, *names)))
+    return replace(deployment, generated=tuple(names))
+
+
+def read_generated(view: View, stack: str, name: str) -> str:
+    """Return a value that no person has chosen, to a caller whose deployment could print it.
+
+    Raises:
+        SwarmError: a permission is missing, or the stack has no such generated variable.
+    """
+    collection = _require_control(view, stack)
+    rights_in(view).require("secret.use", collection)
+    row = get_variables(view, collection, stack)
+    _check_name(name)
+    if name not in row.generated:
+        raise NotFoundError("variable", name, f"stack {stack} has no generated variable {name}")
+    return row.secrets[name]
 
 
 def _refuse_new_passwords(
@@ -180,7 +224,9 @@ def _apply(row: StackVariables, change: VariablesChange) -> StackVariables:
             f"a stack can have {VARIABLES_MAX} variables, with {VARIABLES_BYTES_MAX // 1024} KiB "
             "in all"
         )
-    return replace(row, values=values, secrets=secrets)
+    changed = {*change.remove, *(variable.name for variable in change.set)}
+    generated = tuple(name for name in row.generated if name not in changed)
+    return replace(row, values=values, secrets=secrets, generated=generated)
 
 
 def store_variables(tx: Transaction, row: StackVariables) -> None:

@@ -508,6 +508,7 @@ export interface Deployment {
   Substitutions: Record<string, "shell" | "dotenv" | "secret" | "file" | "empty" | "default">;
   Uploads: string[];
   Deferred: Record<string, unknown>[];
+  Generate: Record<string, Recipe>;
 }
 
 export interface DeploymentMark {
@@ -1133,6 +1134,12 @@ export interface Reason {
   Weakness: "volume" | "copy" | "constraint" | "capacity" | "quorum" | "name";
   Text: string;
   Remedy: string;
+}
+
+export interface Recipe {
+  length?: number;
+  bytes?: number;
+  encoding?: "hex" | "base64" | "base64url";
 }
 
 export interface Remedy {
