@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import json
 import re
+import textwrap
 from collections.abc import Callable, Iterator
 from typing import Any
 
@@ -16,19 +17,26 @@ from proto.images.storenames import store_name
 from proto.routing.routes import ROUTE_LABEL, route_labels, split_routes
 from proto.services.choices import BACKUP_LABEL
 from stack.loading.manifest import Manifest
+from stack.starter.folder import EXPOSE
 
 DEFAULT_PORT = 80
 _PREVIEW_OOM_SCORE = 900
 """When a node runs out of memory, the kernel kills builds first, and then previews."""
-_EXPOSE = re.compile(r"^[ \t]*EXPOSE[ \t]+([0-9]{1,5})\b", re.IGNORECASE | re.MULTILINE)
 _ARG = re.compile(r"^[ \t]*ARG[ \t]+(\w+)", re.IGNORECASE | re.MULTILINE)
+_INLINE = "    build:\n      context: .\n      dockerfile_inline: |\n"
 _HTTP_PORT, _HTTPS_PORT = "80", "443"
 _HOST = re.compile(r"[^/:,]*")
 
 
-def write_compose_file(job: CommitJob) -> str:
-    """Return the file of a repository that has only a Dockerfile. It gets all variables."""
+def write_compose_file(job: CommitJob, dockerfile: str = "") -> str:
+    """Return the file of a repository without one. It gets all variables.
+
+    `dockerfile` is the proposed one, if the repository lacks that too.
+    """
     lines = ["services:", "  app:", "    build: ."]
+    if dockerfile:
+        inline = textwrap.indent(dockerfile.replace("$", "$$"), " " * 8, lambda _line: True)
+        lines[-1] = f"{_INLINE}{inline}".removesuffix("\n")
     if names := sorted(job.values | job.secrets if job.origin else job.values):
         lines.append("    environment:")
         lines += (f'      "{name}": "${{{name}}}"' for name in names)
@@ -40,6 +48,7 @@ def write_compose_file(job: CommitJob) -> str:
 
 def is_generated_file(text: str) -> bool:
     """Tell whether `write_compose_file` has written a text."""
+    text = re.sub(rf"{re.escape(_INLINE)}(?: {{8}}.*\n)*", "    build: .\n", text)
     job = CommitJob(
         stack="",
         collection="",
@@ -48,6 +57,11 @@ def is_generated_file(text: str) -> bool:
         secrets=dict.fromkeys(re.findall(r'\{environment: "(\w+)"\}', text), ""),
     )
     return text == write_compose_file(job)
+
+
+def has_proposed_dockerfile(text: str) -> bool:
+    """Tell whether such a text has a Dockerfile."""
+    return _INLINE in text
 
 
 def pass_variables_to_build(manifest: Manifest, job: CommitJob, dockerfile: str) -> Iterator[str]:
@@ -144,7 +158,7 @@ def add_route(manifest: Manifest, job: CommitJob, read_dockerfile: Callable[[Any
     ports = [
         *(port.get("target") for port in service.get("ports", ())),
         *(str(port).partition("/")[0] for port in service.get("expose", ())),
-        *reversed(_EXPOSE.findall(read_dockerfile(service["build"]) if "build" in service else "")),
+        *reversed(EXPOSE.findall(read_dockerfile(service["build"]) if "build" in service else "")),
     ]
     if job.origin:  # The proxy speaks plain HTTP with tasks.
         ports.sort(key=lambda port: str(port) == _HTTPS_PORT)

@@ -26,6 +26,13 @@ from stack.loading.manifest import DOT_ENV, LoadSettings, Manifest, load
 from stack.report import LoadError
 from stack.schema.keys import BUILD
 from stack.schema.values import Spot
+from stack.starter.folder import Folder
+from stack.starter.proposal import (
+    DOCKERFILES,
+    IGNORE_FILE,
+    complete_ignore_file,
+    propose_dockerfile,
+)
 from stack.variables.dotenv import OptionalDotenv
 from stack.variables.generated import find_recipes
 from stack.variables.interpolation import Variables
@@ -77,11 +84,8 @@ def _read_files(
         raise CommandError(f"the repository has no directory {job.directory}")
     names = job.files or find_default_files(lambda name: os.path.lexists(directory / name))
     if not names:
-        if not any(os.path.lexists(directory / name) for name in ("Dockerfile", "dockerfile")):
-            raise CommandError(
-                f"{job.directory or 'the repository'} has neither a {DEFAULT_FILES[0]} nor a "
-                "Dockerfile: name the stack's place with --directory or --compose-file"
-            )
+        has_dockerfile = any(os.path.lexists(directory / name) for name in DOCKERFILES)
+        proposed = "" if has_dockerfile else _propose_dockerfile(job, checkout, directory, warn)
         if former := losses.list_former_files(job):
             problem = (
                 f"the stack was deployed from {', '.join(former)}, but this commit has no compose "
@@ -89,7 +93,7 @@ def _read_files(
             )
             remedy = f"name the file with `swarm stack follow {job.stack} --compose-file FILE`"
             losses.refuse_unless_forced(job, problem, remedy, warn)
-        return directory, [(DEFAULT_FILES[0], adapt.write_compose_file(job))]
+        return directory, [(DEFAULT_FILES[0], adapt.write_compose_file(job, proposed))]
     if not job.files and (override := find_new_override(names, losses.list_former_files(job))):
         problem = f"the stack was deployed without {override}, which Compose applies to {names[0]}"
         remedy = f"name the files with `swarm stack follow {job.stack} --compose-file FILE`"
@@ -101,6 +105,35 @@ def _read_files(
         except OSError as error:
             raise CommandError(f"open {name}: {system_reason(error)}") from error
     return (directory / names[0]).parent, files
+
+
+def _propose_dockerfile(
+    job: CommitJob, checkout: Checkout, directory: Path, warn: Callable[[str], None]
+) -> str:
+    """Return a Dockerfile for a commit without one, and give the checkout its `.dockerignore`."""
+
+    def read(name: str) -> str:
+        try:
+            return checkout.read(str(directory / name)) if (directory / name).is_file() else ""
+        except OSError as error:
+            raise CommandError(f"open {name}: {system_reason(error)}") from error
+
+    folder = Folder([path.name for path in directory.iterdir()], read, job.values.keys())
+    if not (dockerfile := propose_dockerfile(folder)):
+        raise CommandError(
+            f"{job.directory or 'the repository'} has neither a {DEFAULT_FILES[0]} nor a "
+            "Dockerfile: name the stack's place with --directory or --compose-file"
+        )
+    own = [text for text in job.last_files.values() if adapt.is_generated_file(text)]
+    if own and not any(map(adapt.has_proposed_dockerfile, own)):
+        problem = "the stack was deployed from a Dockerfile, which this commit lacks"
+        losses.refuse_unless_forced(job, problem, "commit it again", warn)
+    if adapt.write_compose_file(job, dockerfile) not in own:
+        warn(f"the repository has no Dockerfile, so this one is used:\n{dockerfile.rstrip()}")
+    ignored = complete_ignore_file(folder)
+    (directory / IGNORE_FILE).unlink(missing_ok=True)  # It may be a link.
+    (directory / IGNORE_FILE).write_text(ignored, "utf-8")
+    return dockerfile
 
 
 def _read_dockerfile(checkout: Checkout, directory: Path, build: Any) -> str:

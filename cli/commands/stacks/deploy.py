@@ -7,7 +7,7 @@ from functools import cache, partial
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from cli.commands.stacks.files import LoadedStack, load_stack, with_builds
-from cli.commands.stacks.finding import find_files
+from cli.commands.stacks.finding import find_files, lacks_files
 from cli.commands.stacks.inputs import Inputs
 from cli.commands.stacks.naming import check_files, check_name, split_words
 from cli.commands.stacks.objects import checked_name, stack_filter, stack_path
@@ -57,10 +57,23 @@ def deploy(console: Console, flags: Flags, stack: str, selection: Selection = _W
         checked_name(stack)
     if flags.text("resolve-image") not in {"", ALWAYS, CHANGED, NEVER}:
         raise CommandError(f"Invalid option {flags.text('resolve-image')} for flag --resolve-image")
+    if flags.is_on("may-start"):
+        _complete_folder(console, flags, stack or "".join(selection.names[:1]))
     if flags.is_on("watch"):
         _watch(console, flags, stack, selection)
     else:
         _deploy(console, flags, stack, selection, Inputs())
+
+
+def _complete_folder(console: Console, flags: Flags, stack: str) -> None:
+    if lacks_files(flags):
+        from cli.commands.stacks.starter import start_project  # noqa: PLC0415 -- only then
+
+        start_project(console, flags, stack)
+    elif "route" in flags:
+        raise CommandError(
+            "--route is for a folder without a compose file: use the label swarm.route"
+        )
 
 
 def _watch(console: Console, flags: Flags, stack: str, selection: Selection) -> None:

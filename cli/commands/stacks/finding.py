@@ -28,6 +28,13 @@ _NO_ENV_FILE = "none"
 class NoFilesError(CommandError):
     """No compose file was named, and none was found."""
 
+    def __init__(self) -> None:
+        """Say how to name one."""
+        super().__init__(
+            "specify a Compose file (with --compose-file): the current directory has no "
+            f"{DEFAULT_FILES[0]}"
+        )
+
 
 class EnvFiles(NamedTuple):
     """The files of variables.
@@ -107,10 +114,7 @@ def find_files(flags: Flags, inputs: Inputs) -> FoundFiles:
         inputs.add_file(DOT_ENV)
         folder, names = _search(env) if flags.is_on("compose") else _look_in(folder)
     if not names:
-        raise NoFilesError(
-            "specify a Compose file (with --compose-file): the current directory has no "
-            f"{DEFAULT_FILES[0]}"
-        )
+        raise NoFilesError
     first = folder / names[0]
     directory = str((first if first.is_absolute() else Path(working_directory(), first)).parent)
     paths = [str(folder / name) if folder.is_absolute() else name for name in names]
@@ -119,6 +123,14 @@ def find_files(flags: Flags, inputs: Inputs) -> FoundFiles:
     files = list(zip(names, map(given_text, paths), strict=True))
     env = env._replace(folders=[*env.folders, directory])
     return FoundFiles(files, directory, env, is_named, folder.is_absolute())
+
+
+def lacks_files(flags: Flags) -> bool:
+    """Tell whether the user has named no compose file, and is in no project."""
+    if flags.many("compose-file") or _look_in(Path())[1]:
+        return False
+    env = _find_env_files(flags, Inputs())._replace(folders=[working_directory()])
+    return not _search(env)[1]
 
 
 def _find_env_files(flags: Flags, inputs: Inputs) -> EnvFiles:

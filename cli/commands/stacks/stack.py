@@ -73,7 +73,7 @@ def _up(console: Console, flags: Flags, arguments: list[str]) -> None:
     chosen["prune"] = flags.is_on("prune") or flags.is_on("remove-orphans")
     if not flags.has_any("prune", "remove-orphans"):
         console.engine.common_query = {**console.engine.common_query, "removeOrphans": "1"}
-    chosen["on-failure"] = flags.get("on-failure", OnFailure.REVERT)
+    chosen |= {"on-failure": flags.get("on-failure", OnFailure.REVERT), "may-start": True}
     selection = Selection(
         names=arguments,
         has_dependencies=not flags.is_on("no-deps"),
@@ -289,6 +289,7 @@ UP = with_collection(
                 Flag("no-deps", "", "Leave out the services that the named ones depend on"),
                 Flag("no-recreate", "", "Leave the services that have tasks as they are"),
                 Flag("no-start", "", "Deploy new and stopped services as stopped"),
+                Flag("route", "string", "Without a compose file: the HOST[:PORT] to serve"),
                 Flag("scale", "list", "Set replicas, as SERVICE=N", "", _parse_scale, many=True),
                 WAIT_TIMEOUT,
                 ON_FAILURE,

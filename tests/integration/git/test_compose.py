@@ -1,5 +1,7 @@
 """Stacks from git with Compose's meaning, and the review of a repository."""
 
+import subprocess
+import sys
 from pathlib import Path
 
 import pytest
@@ -115,3 +117,37 @@ RUN --mount=type=secret,id=KEY echo -n "$TITLE [$KEY] $(wc -c </run/secrets/KEY)
     cluster.await_page("blog.test", "a$b [] 6")
     assert "KEY=sesame" in cluster.swarm("m1", "exec", "blog_app.1", "env").stdout.split()
     assert "sesame" not in cluster.swarm("m1", "service", "inspect", "blog_app").stdout
+
+
+def test_static_site_needs_no_dockerfile(cluster, tmp_path):
+    """From a repository and from a folder. Neither serves its `.env`."""
+    repository, files = cluster.create_repository("page"), {"index.html": "static", ".env": "KEY=1"}
+    (base := tmp_path / "nginx").mkdir()
+    (repository.path / "rootfs.tar").rename(base / "rootfs.tar")
+    start = 'STOPSIGNAL KILL\nCMD ["httpd", "-f", "-h", "/usr/share/nginx/html"]'
+    (base / "Dockerfile").write_text(f"FROM scratch\nADD rootfs.tar /\n{start}")
+    cluster.swarm("m1", "collection", "create", "/Shared/page")
+    where = "--collection=/Shared/page"
+    cluster.swarm("m1", "build", where, "--tag=nginx:alpine", str(base))
+    repository.commit(files)
+    said = cluster.stack("follow", "page", where, "--git", repository.url, "--host=page.test")
+    assert "FROM nginx:alpine" in said
+    (folder := tmp_path / "leaf").mkdir()
+    for name, text in files.items():
+        (folder / name).write_text(text)
+
+    def up(*options):
+        host = f"--host=unix://{cluster.host('m1').socket}"
+        command = [Path(sys.executable).with_name("swarm"), host, "up", *options]
+        return subprocess.run(command, cwd=folder, input=b"", capture_output=True, check=False)
+
+    assert (up().returncode, len(list(folder.iterdir()))) == (1, 2)
+    done = up("--yes", "--route=leaf.test")
+    assert done.returncode == 0, done.stderr
+    for name in ("page", "leaf"):
+        cluster.await_page(f"{name}.test", "static")
+        served = cluster.swarm("m1", "exec", f"{name}_app.1", "ls", "-A", "/usr/share/nginx/html")
+        assert served.stdout.split() == ["index.html"]
+    (folder / "compose.yaml").unlink()
+    assert b"stack leaf exists" in up().stderr
+    cluster.stack("rm", "page", "leaf")

@@ -35,7 +35,8 @@ def load(tmp_path):
             else:
                 (root / name).write_text(content.replace("OUT", str(outside)))
         job = CommitJob(stack="app", collection="/", socket="", root=str(root), **settings)
-        loaded, _ = read_commit(SimpleNamespace(warn=print, line=print), job, Notes([]))
+        console = SimpleNamespace(warn=print, line=print)
+        loaded, load_files.builds = read_commit(console, job, Notes([]))
         if loaded.problems:
             raise LoadError(list(loaded.problems), loaded.manifest)
         load_files.unset = loaded.substitutions
@@ -229,3 +230,18 @@ def test_host_of_a_project_goes_to_its_front_end(load, other, routes):
     services = load({"compose.yml": text}, **job)
     assert {name: list_routes(row) for name, row in services.items() if list_routes(row)} == routes
     assert bool(services["other"]["ports"]) == ("8080" in other)
+
+
+def test_repository_without_a_dockerfile_gets_one(load, tmp_path):
+    """Unless it has lost its own. Plain variables are build arguments."""
+    files = {"requirements.txt": "flask", "app.py": "app = Flask(__name__)"}
+    settings = {"values": {"A": "1"}, "host": "app.test", "adds_route": True}
+    app = load(files, **settings)["app"]
+    dockerfile = load.builds["app"].settings["dockerfile_inline"]
+    assert ("ARG A\n" in dockerfile, "0.0.0.0:$PORT app:app" in dockerfile) == (True, True)
+    assert list_routes(app) == ["app.test:8000"]
+    assert "**/.env\n" in (tmp_path / "git/app/checkout/.dockerignore").read_text()
+    job = CommitJob(stack="app", collection="/", socket="")
+    assert load({}, last_files={"compose.yaml": write_compose_file(job, "FROM a\n\nRUN $b\n")})
+    with pytest.raises(SwarmError, match="which this commit lacks"):
+        load({}, last_files={"compose.yaml": write_compose_file(job)})

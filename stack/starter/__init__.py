@@ -1,0 +1,1 @@
+"""Proposes a Dockerfile for a project that has none."""
