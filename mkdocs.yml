@@ -27,7 +27,7 @@ nav:
   - Reference:
       - Setting up: [install.md, hosts.md, ansible.md, daemon.md, options.md, lab.md]
       - Clients: [cli.md, commands.md, web.md, api.md, endpoints.md]
-      - Applications: [services.md, compose.md, stacks.md, git.md, secrets.md, consequences.md, placement.md, labels.md, containers.md]
+      - Applications: [services.md, compose.md, stacks.md, git.md, templates.md, secrets.md, consequences.md, placement.md, labels.md, containers.md]
       - Networks: [proxy.md, certificates.md, networking.md]
       - Data: [volumes.md, replicated-volumes.md, backups.md, backup-targets.md, backup-drills.md]
       - Images: [images.md, build.md, registry.md, scanning.md, signing.md]

@@ -2,7 +2,7 @@
 
 SECTIONS = {
     "Everyday Commands": "up ps logs exec run restart stop start down",
-    "Applications": "stack service container secret config volume network cp port-forward",
+    "Applications": "stack template service container secret config volume network cp port-forward",
     "Web Traffic": "route domain certificate proxy",
     "Images": "build builder image login logout repo registry trust vuln vulndb",
     "Monitoring": "top doctor alert events audit trace simulate system info version",

@@ -147,6 +147,7 @@ _BASIC_TABLES: dict[str, dict[str, Entry]] = {
         "node": Entry("", "node", "Manage Swarm nodes"),
         "service": Entry("", "service", "Manage Swarm services"),
         "stack": Entry("", "stack", "Manage Swarm stacks"),
+        "template": Entry("", "template", "Get applications from a catalog"),
         "network": Entry("", "network", "Manage networks"),
         "secret": Entry("", "secret", "Manage Swarm secrets"),
         "config": Entry("", "config", "Manage Swarm configs"),

@@ -30,12 +30,13 @@ def to_yaml(manifest: dict[str, Any], *, is_expanded: bool = True, is_ascii: boo
     other characters are escaped.
     """
     found = plain(manifest)
+    return dump_yaml(_doubled(found) if is_expanded else found, is_ascii=is_ascii)
+
+
+def dump_yaml(value: Any, *, is_ascii: bool = False) -> str:
+    """Write a value so that `document.py` reads it as it is."""
     text: str = yaml.dump(
-        _doubled(found) if is_expanded else found,
-        Dumper=_Dumper,
-        sort_keys=False,
-        allow_unicode=not is_ascii,
-        width=1000,
+        value, Dumper=_Dumper, sort_keys=False, allow_unicode=not is_ascii, width=1000
     )
     return text
 

@@ -1,4 +1,4 @@
-"""The entries of the commands for stack variables and git in the table of `cli.main`."""
+"""The entries of the commands for stack variables, git and templates in the table of `cli.main`."""
 
 from __future__ import annotations
 
@@ -11,6 +11,7 @@ if TYPE_CHECKING:
     import cli.commands.git.deployments
     import cli.commands.git.env
     import cli.commands.git.follow
+    import cli.commands.templates.commands
 else:
     cli = LateName("cli")
 
@@ -34,6 +35,15 @@ TABLES: dict[str, dict[str, Entry]] = {
         ),
         "deployments": declare_command(
             cli.commands.git.deployments.LIST, "List the deployments of a stack's commits"
+        ),
+    },
+    "template": {
+        "get": declare_command(
+            cli.commands.templates.commands.GET, "Write a template as a project"
+        ),
+        "search": declare_command(cli.commands.templates.commands.SEARCH, "Search a catalog"),
+        "update": declare_command(
+            cli.commands.templates.commands.UPDATE, "Merge a template's changes into this project"
         ),
     },
     "stack env": {

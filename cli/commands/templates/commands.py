@@ -1,0 +1,162 @@
+"""The commands `swarm template search`, `get` and `update`."""
+
+from __future__ import annotations
+
+import os
+import tempfile
+from collections.abc import Mapping
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+import msgspec
+
+from cli.commands import common
+from cli.errors import CommandError
+from cli.files.contentfile import given_text
+from cli.files.privatefile import write_private
+from cli.output.views import Listing
+from cli.parsing.flags import Flag, Flags
+from cli.program import Console, Spec
+from proto.text import did_you_mean, printable, quoted, system_reason
+from stack.loading.filenames import COMPOSE_FILES
+from stack.templates.header import is_hidden, read_header
+
+if TYPE_CHECKING:
+    from cli.commands.templates.catalog import Catalog
+    from stack.templates.translating import Project
+
+# ruff: noqa: PLC0415 -- The completion of a command loads neither YAML nor tar.
+
+_COLUMNS = ("Name", "Description")
+_TEMPLATES = Listing({name: name.upper() for name in _COLUMNS}, _COLUMNS)
+_CATALOG = Flag("catalog", "url", "The git address of the catalog (default $SWARM_CATALOG)")
+
+
+def _open_catalog(flags: Flags) -> Catalog:
+    from cli.commands.templates.catalog import Catalog
+
+    if address := flags.text("catalog") or os.environ.get("SWARM_CATALOG"):
+        return Catalog(address)
+    raise CommandError("name the git address of a catalog, with --catalog or SWARM_CATALOG")
+
+
+def _search(console: Console, flags: Flags, words: list[str]) -> None:
+    rows = []
+    for name, text in sorted(_open_catalog(flags).read_templates().items()):
+        header = read_header(text)
+        said = " ".join((name, *(header.get(key, "") for key in ("slogan", "tags", "category"))))
+        if not is_hidden(header) and all(word.lower() in said.lower() for word in words):
+            rows.append({"Name": name, "Description": printable(header.get("slogan", ""), 100)})
+    common.show(console, flags, _TEMPLATES, rows)
+
+
+def _translate(catalog: Catalog, name: str, host: str) -> Project:
+    from stack.templates.translating import Origin, translate
+
+    templates = catalog.read_templates()
+    if name not in templates:
+        raise CommandError(
+            f"the catalog has no template {quoted(name)}{did_you_mean(name, templates)}"
+        )
+    project = translate(templates[name], Origin(catalog.address, name, catalog.commit, host))
+    notice = catalog.read_license()
+    return project._replace(
+        files={**project.files, **({"LICENSE.template": notice} if notice else {})}
+    )
+
+
+def _get(console: Console, flags: Flags, arguments: list[str]) -> None:
+    name, folder = arguments[0], Path(arguments[-1])
+    if not flags.text("host"):
+        raise CommandError("specify the application's host name with --host")
+    if folder.exists() and not (folder.is_dir() and not any(folder.iterdir())):
+        raise CommandError(
+            f"{folder} exists: name another folder, or run swarm template update in it"
+        )
+    project = _translate(_open_catalog(flags), name, flags.text("host"))
+    _write_files(folder, project.files)
+    _report(console, project, None)
+    console.line(f"Read {folder / COMPOSE_FILES[0]}, and deploy it: cd {folder} && swarm up")
+
+
+def _update(console: Console, _flags: Flags, _arguments: list[str]) -> None:
+    from cli.commands.templates.catalog import Catalog
+    from stack.document import read_document
+    from stack.templates.translating import ORIGIN, Origin
+
+    document = read_document(given_text(COMPOSE_FILES[0]), COMPOSE_FILES[0]).value
+    try:
+        origin = msgspec.convert(msgspec.convert(document, dict).get(ORIGIN), Origin)
+    except msgspec.ValidationError as error:
+        raise CommandError(f"{COMPOSE_FILES[0]} has no valid {ORIGIN}: {error}") from None
+    old, new = (
+        _translate(Catalog(origin.catalog, commit), origin.name, origin.host)
+        for commit in (origin.commit, "")
+    )
+    merged, conflicts = {}, []
+    for path in (path for path, text in new.files.items() if text != old.files.get(path)):
+        merged[path], is_clean = _merge(path, old.files.get(path, ""), new.files[path])
+        conflicts += [] if is_clean else [path]
+    _write_files(Path(), merged)
+    _report(console, new, old)
+    for path in sorted(old.files.keys() - new.files.keys()):
+        console.line(f"The template no longer has {path}, which you can remove.")
+    if conflicts:
+        raise CommandError(f"resolve the conflicts that are marked in {', '.join(conflicts)}")
+    console.line(f"Updated {', '.join(merged)}; nothing was deployed." if merged else "Up to date.")
+
+
+def _merge(path: str, base: str, new: str) -> tuple[str, bool]:
+    """Return the user's file with the template's changes, and whether none conflicts."""
+    from cli.commands.templates.catalog import run_git
+
+    if not Path(path).exists():
+        return new, True
+    texts = {"yours": given_text(path).replace("\r\n", "\n"), "base": base, "template": new}
+    with tempfile.TemporaryDirectory() as folder:
+        _write_files(Path(folder), texts)
+        labels = (word for name in texts for word in ("-L", name))
+        done = run_git("merge-file", "-p", *labels, *(f"{folder}/{n}" for n in texts), check=False)
+    if done.returncode and not done.stdout:
+        raise CommandError(f"cannot merge {path}: {done.stderr.decode(errors='replace').strip()}")
+    return done.stdout.decode(), not done.returncode
+
+
+def _write_files(folder: Path, files: Mapping[str, str]) -> None:
+    """Write the compose file last: its commit says that the other files are up to date."""
+    for name in sorted(files, key=lambda name: name == COMPOSE_FILES[0]):
+        path = folder / name
+        if not path.resolve().is_relative_to(folder.resolve()):
+            raise CommandError(f"{path} leads out of the project's folder")
+        try:
+            path.parent.mkdir(parents=True, exist_ok=True)
+            is_script = files[name].startswith("#!") or name.endswith(".sh")
+            mode = path.stat().st_mode & 0o777 if path.exists() else 0o755 if is_script else 0o644
+            write_private(path, files[name].encode(), mode=mode)
+        except OSError as error:
+            raise CommandError(f"cannot write {path}: {system_reason(error)}") from error
+
+
+def _report(console: Console, project: Project, former: Project | None) -> None:
+    """Print what the user has to know, or after an update what is new of it."""
+    for texts, known, sentence in (
+        (project.hosts, former and former.hosts, "Point these names at your servers"),
+        (project.required, former and former.required, "Set these with swarm stack env set"),
+        (project.empty, former and former.empty, "These variables are empty unless you set them"),
+    ):
+        if new := [text for text in texts if text not in (known or ())]:
+            console.line(f"{sentence}: {', '.join(new)}")
+    for access in project.accesses:
+        if former is None or access not in former.accesses:
+            console.warn(f"warning: {access}")
+
+
+SEARCH = Spec(_search, (_CATALOG, common.FORMAT), "[OPTIONS] [WORD...]", most=None)
+GET = Spec(
+    _get,
+    (_CATALOG, Flag("host", "string", "The host name at which the application is served")),
+    "[OPTIONS] TEMPLATE [FOLDER]",
+    least=1,
+    most=2,
+)
+UPDATE = Spec(_update, (), "")

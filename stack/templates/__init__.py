@@ -1,0 +1,1 @@
+"""Translates the templates of a catalog into ordinary projects."""
