@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import base64
-import random
 import string
 from typing import Annotated, Literal
 
 import msgspec
+
+from proto.world import SecureRandom
 
 type _Count = Annotated[int, msgspec.Meta(ge=8, le=512)]
 _LENGTH_DEFAULT = 32
@@ -26,8 +27,8 @@ class Recipe(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defau
             raise ValueError("give either length, or both bytes and encoding")
 
 
-def generate_value(recipe: Recipe, rng: random.Random) -> str:
-    """Return a new value; `rng` has to be a secure one."""
+def generate_value(recipe: Recipe, rng: SecureRandom) -> str:
+    """Return a new value."""
     if recipe.bytes is None:
         alphabet = string.ascii_letters + string.digits
         return "".join(rng.choice(alphabet) for _ in range(recipe.length or _LENGTH_DEFAULT))

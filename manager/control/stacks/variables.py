@@ -5,7 +5,6 @@ They are found by the collection and the name, so a stack of the same name elsew
 
 from __future__ import annotations
 
-import random
 import re
 from collections.abc import Mapping
 from typing import NamedTuple
@@ -34,6 +33,7 @@ from proto.levels import FEATURE_LEVEL
 from proto.objects import StackVariables, variables_id
 from proto.services.consequences import Consent, Harm
 from proto.text import printable
+from proto.world import SecureRandom
 
 VARIABLES_MAX = 500
 VARIABLES_BYTES_MAX = 512 * 1024
@@ -139,7 +139,7 @@ def _require_control(view: View, stack: str) -> str:
     return collection
 
 
-def generate_variables(tx: Transaction, deployment: Deployment, rng: random.Random) -> Deployment:
+def generate_variables(tx: Transaction, deployment: Deployment, rng: SecureRandom) -> Deployment:
     """Store the variables of a deployment's recipes that the stack lacks, and name them in it."""
     if not deployment.recipes:
         return deployment
