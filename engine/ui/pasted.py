@@ -24,6 +24,7 @@ from stack.conversion.deployment import check_size, objects_of
 from stack.conversion.requests import Conversion
 from stack.conversion.warnings import warnings_of
 from stack.document import Path, Position, read_document
+from stack.loading.generated import find_recipes
 from stack.loading.manifest import DOT_ENV, LoadSettings, Manifest, load
 from stack.project.planning import plan_project
 from stack.project.texts import TextFolder
@@ -31,7 +32,6 @@ from stack.report import LimitError, LoadError, Report
 from stack.schema.buildkey import is_built
 from stack.schema.used_names import undefined_names
 from stack.variables.dotenv import OptionalDotenv
-from stack.variables.generated import find_recipes
 from stack.variables.interpolation import ExpressionError, SecretVariableError, Variables
 from stack.variables.stored import StoredVariables, list_passed_on, list_unset
 

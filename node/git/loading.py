@@ -22,6 +22,7 @@ from proto.errors import InvalidError, SwarmError
 from proto.text import system_reason
 from stack.builds import ServiceBuild
 from stack.loading.filenames import DEFAULT_FILES, find_default_files, find_new_override
+from stack.loading.generated import find_recipes
 from stack.loading.manifest import DOT_ENV, LoadSettings, Manifest, load
 from stack.report import LoadError
 from stack.schema.keys import BUILD
@@ -34,7 +35,6 @@ from stack.starter.proposal import (
     propose_dockerfile,
 )
 from stack.variables.dotenv import OptionalDotenv
-from stack.variables.generated import find_recipes
 from stack.variables.interpolation import Variables
 from stack.variables.stored import StoredVariables, list_passed_on, list_unset
 

@@ -21,6 +21,7 @@ from stack.compose.projectname import PROJECT_NAME, find_project_name
 from stack.compose_mode import MOUNT_CHOICES, PROJECT_MOUNT
 from stack.document import read_document, value_count
 from stack.loading.definitions import Definitions
+from stack.loading.generated import GENERATE, read_section
 from stack.loading.merging import merged
 from stack.loading.profiles import check_profiles, read_compose_profiles, split_by_profiles
 from stack.loading.servicefiles import labels_in, read_compose_variables, variables_in
@@ -35,7 +36,6 @@ from stack.schema.restrictions import list_opened_networks, list_restrictions
 from stack.schema.used_names import used_names
 from stack.schema.values import Reader, Spot, anything, fields, mapping, text, unknown_key
 from stack.variables.dotenv import OptionalDotenv, read_dotenv
-from stack.variables.generated import GENERATE, read_section
 from stack.variables.interpolation import (
     ExpressionError,
     SecretVariableError,

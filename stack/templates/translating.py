@@ -14,10 +14,10 @@ from proto.routing.routes import ROUTE_LABEL, read_routes
 from proto.text import printable
 from stack.document import read_document
 from stack.loading.filenames import COMPOSE_FILES
+from stack.loading.generated import GENERATE
 from stack.printing import dump_yaml
 from stack.templates.header import read_header
 from stack.templates.variables import ADDRESS, Variables, list_mentioned
-from stack.variables.generated import GENERATE
 
 ORIGIN, FOLDER = "x-template", "files"
 _TOP = ("services", "volumes", "networks")
@@ -143,7 +143,7 @@ class _Translation:
         service, keys = dict(self._template.services[name]), self._keys[name]
         for key in (key for key in _READING if key in service):
             raise InvalidError(f"the key {key} of service {name}")
-        environment = {}
+        environment: dict[str, str] = {}
         for key, value in _read_environment(keys).items():
             if (found := ADDRESS.fullmatch(key)) and not (value or "").startswith("$"):
                 names = (f"SERVICE_{kind}_{found['name']}" for kind in ("URL", "FQDN"))
@@ -161,7 +161,7 @@ class _Translation:
         # That flag marks a service which runs once.
         service.setdefault("restart", "no" if service.get("exclude_from_hc") else "unless-stopped")
         service.pop("exclude_from_hc", None)
-        service = self._rewrite({key: v for key, v in service.items() if v not in ({}, [])})
+        service = {key: self._rewrite(v) for key, v in service.items() if v not in ({}, [])}
         own = {f"{self._variables.name_host(a)}:{p}" for n, a, p in self._routes if n == name}
         if own:
             if (keys.deploy or {}).get("labels"):

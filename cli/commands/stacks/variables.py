@@ -8,7 +8,7 @@ from typing import Any, override
 
 from cli.commands.stacks.objects import stack_path
 from cli.program import Console
-from stack.variables.generated import find_recipes
+from stack.loading.generated import find_recipes
 from stack.variables.stored import StackSource, StoredVariables
 
 
