@@ -82,7 +82,7 @@ class _Upgrade:
         row, view, clock = self._row, self._store.view(), self._context.clock
         node = view.nodes.get(upgrades.find_node(view, row))
         if upgrades.is_cancelled(view, row) or node is None:
-            return await self._fail("its node is not in the cluster any more")
+            return await self._fail("it was cancelled" if node else "its node was removed")
         await self._store.update(partial(upgrades.remove_helpers, row=row))
         if row.is_return and find_volume(view, row.volume):
             return await self._return_to_snapshot(node)

@@ -13,6 +13,7 @@ from . import host
 from .client import run_command
 from .cluster import open_cluster
 from .data.postgres_versions import PATHS, Postgres, import_all_images
+from .models.registry import DOMAIN
 from .play import Player
 
 UPGRADE, PASSWORD, RETURN = "upgrade-database", "change-password", "downgrade-database"
@@ -274,3 +275,27 @@ def test_restricted_user_upgrades_and_returns():
         shop.agree_to_loss()
         outcome = shop.deploy(15, "second", f"{flags} --accept {RETURN}", bundle)
         assert (outcome.code, shop.settle()) == (0, [("15", "second")]), outcome.errors
+
+
+def test_commit_upgrades_only_with_the_label():
+    """The tags name no version, so the node rejects the first attempt."""
+    with open_cluster(1) as cluster:
+        shop, git = Shop(cluster, "git"), cluster.features["git"]
+
+        def push(major, labels):
+            git._registry.add_image(f"db{major}", "postgres")
+            variables = {"PG_MAJOR": major, "PGDATA": PATHS[15], "POSTGRES_PASSWORD": "first"}
+            db = {"image": f"{DOMAIN}/git:db{major}", "environment": variables}
+            db |= {"volumes": [f"db:{PATHS[15]}"], "deploy": {"labels": labels}}
+            stack = {"services": {"db": db}, "volumes": {"db": {}}}
+            git._repository.commit({"compose.yaml": json.dumps(stack)}, "shop")
+
+        push(15, {})
+        source = "--git https://192.0.2.71/shop.git --token-stdin --branch shop"
+        outcome = cluster.run("n1", f"stack follow shop {source}", git._repository._token)
+        assert outcome.code == 0, outcome.output
+        for labels, major in (({}, "15"), ({"swarm.accept": UPGRADE}, "18")):
+            cluster.wait(30)
+            push(18, labels)
+            cluster.wait(150)
+            assert shop.postgres.describe() == [(major, "first")]
