@@ -72,14 +72,14 @@ def await_step(shop, step):
     wait_for(is_reached, step, SECONDS_MAX)
 
 
-def await_end(shop):
+def await_end(shop, ends=("completed", "paused")):
     """Return the database's image once its update is over."""
 
     def is_over():
         done = shop.swarm("service", "inspect", shop.db, check=False)
         service = {} if done.returncode else json.loads(done.stdout)[0]
         state = service.get("UpdateStatus", {}).get("State", "")
-        return state.endswith(("completed", "paused")) and service
+        return state.endswith(ends) and service
 
     service = wait_for(is_over, "the update is over", SECONDS_MAX)
     return service["Spec"]["TaskTemplate"]["ContainerSpec"]["Image"]
@@ -118,7 +118,7 @@ def test_password_reaches_the_database_and_its_client(cluster, tmp_path, victim)
             shop.await_commits()
             wait_for(lambda: shop.accepts("changed"), "it has changed", SECONDS_MAX)
         kill(shop, victim)
-        await_end(shop)
+        await_end(shop, "completed")  # A kill pauses it until the next task has proven itself.
         shop.deploy(password=password)
         shop.check(15)
         assert (shop.accepts(password), shop.accepts(FIRST)) == (True, False)
