@@ -126,7 +126,8 @@ def test_mistake_is_undone_in_place_and_the_log_goes_on(tmp_path, image):
 def test_idle_database_sends_nothing_and_slots_do_not_linger(tmp_path):
     """A copy, and a database without the label or without a target, keep no log."""
     with run_cluster("idle", 1, 0) as cluster:
-        database = start(cluster, tmp_path, POSTGRES_15, interval="1s")
+        command = ["postgres", "-c", "autovacuum=off"]  # It would tidy the templates meanwhile.
+        database = start(cluster, tmp_path, POSTGRES_15, interval="1s", command=command)
         database.query("VACUUM ANALYZE")
         time.sleep(20)  # PostgreSQL logs its running transactions once more, after 15 s.
         wait_for(lambda: not is_busy(cluster), "the prune has ended")
@@ -297,6 +298,7 @@ def test_restricted_user_ships_and_restores_the_log(tmp_path):
         ada = user(cluster, "ada", "restricted-control", "/Shared/shop")
         database = Database(cluster, tmp_path, POSTGRES_15)
         database.import_image()
+        database.swarm("image", "publish", "--collection", "/Shared/shop", POSTGRES_15.name)
         set_directory_target(cluster, tmp_path)
         database.deploy(client=ada)
         database.commit()
