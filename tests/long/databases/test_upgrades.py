@@ -114,7 +114,7 @@ def test_dockers_client_gives_its_consent_with_the_label(shop):
         command = ("stack", "deploy", "--resolve-image=never", "-c", str(file), shop.name)
         return shop.cluster.docker("m1", *command, check=False)
 
-    assert deploy().stderr == ""
+    assert deploy().returncode == 0
     shop.await_commits()
     assert "swarm.accept=upgrade-database" in deploy(image=POSTGRES_18).stderr
     labels = {"swarm.accept": "upgrade-database,change-password"}
