@@ -344,7 +344,7 @@ def test_a_killed_up_leaves_nothing_for_long(make_command, seconds):
         assert "is up already" in done.stderr
         command("down")
         command("up", "--managers", "1", "--workers", "0", "--no-form")
-    assert {Path(mark).name for mark in making_hosts(data)} == {"switch", "m1"}
+    assert {Path(mark).name for mark in making_hosts(data)} == {"switch", "reboots", "m1"}
     command("down")
     assert making_hosts(data) == set()
 
