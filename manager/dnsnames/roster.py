@@ -93,4 +93,5 @@ def _advance(
     if not is_gone and now < record.since + DOUBT_SECONDS:
         return record, record.since + DOUBT_SECONDS
     removals = record.removals * (now - record.removed_at < MEMORY_SECONDS) + 1
+    removals *= not node.awaits_reboot  # A planned one does not delay the return.
     return record._replace(is_listed=False, removals=removals, removed_at=now), math.inf

@@ -44,10 +44,10 @@ def _list_removable(view: View, node: Node, row: DnsName) -> list[str]:
     return [address for listed in records for address in list_removals(listed, own)]
 
 
-def can_withdraw(view: View, node: Node, names: Collection[str]) -> bool:
-    """Tell whether there are names, and none of them has to keep an address of a node."""
-    rows, own = _select(view, names), set(list_public_addresses(node))
-    return bool(rows) and all(
+def can_withdraw(view: View, node: Node) -> bool:
+    """Tell whether there are names, all are kept, and none needs an address of a node."""
+    rows, own = _select(view, list_kept_names(view)), set(list_public_addresses(node))
+    return 0 < len(rows) == len(issuer_settings(view).dns.names) and all(
         own.intersection(row.addresses).issubset(_list_removable(view, node, row)) for row in rows
     )
 

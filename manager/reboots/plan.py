@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import NamedTuple
 
 from manager.control.references import find_node
@@ -12,6 +12,7 @@ from manager.store import Transaction, View
 from manager.store.interruptions.successors import find_misfit, list_running
 from manager.store.volumes.affinity import is_bound
 from manager.store.volumes.replicated.rows import list_mounted
+from manager.survival.names import Lookup, judge_hosts
 from proto.errors import ConflictError, PreconditionError
 from proto.ids import NodeID, ServiceID
 from proto.levels import FEATURE_LEVEL
@@ -44,7 +45,14 @@ class Plan(NamedTuple):
     skipped: list[tuple[Node, str]]
 
 
-def make_plan(view: View, refs: Sequence[str], leader: NodeID, *, if_needed: bool) -> Plan:
+def make_plan(
+    view: View,
+    refs: Sequence[str],
+    leader: NodeID,
+    lookups: Mapping[str, Lookup],
+    *,
+    if_needed: bool,
+) -> Plan:
     """Plan the reboot of some nodes, or without `refs` of all. The leader comes last.
 
     Raises:
@@ -59,7 +67,7 @@ def make_plan(view: View, refs: Sequence[str], leader: NodeID, *, if_needed: boo
         if if_needed and node.description.boot and not node.description.boot.need:
             continue
         if not (obstacle := _find_obstacle(node)):
-            plan.turns.append((node, list(_list_outages(view, node))))
+            plan.turns.append((node, list(_list_outages(view, node, lookups))))
         elif refs:
             raise PreconditionError(f"cannot reboot node {node.name}: {obstacle}")
         else:
@@ -80,15 +88,17 @@ def _find_obstacle(node: Node) -> str:
     return ""
 
 
-def _list_outages(view: View, node: Node) -> Iterator[Outage]:
+def _list_outages(view: View, node: Node, lookups: Mapping[str, Lookup]) -> Iterator[Outage]:
     if node.role is NodeRole.MANAGER:
         yield from _list_manager_outages(view, node)
     is_routing = addresses.has_proxy(view, node) and view.services.count("routed", True)
     is_publishing = any(service.endpoint.ports for service in view.services)
-    names = addresses.list_kept_names(view)
-    if (is_routing or is_publishing) and not addresses.can_withdraw(view, node, names):
+    if (is_routing or is_publishing) and not addresses.can_withdraw(view, node):
         text = "clients that use its address get no answer: Swarm cannot withdraw it from DNS"
         yield Outage("address", text)
+    else:
+        for reason in judge_hosts(view, sorted(lookups), {node.id}, lookups).reasons:
+            yield Outage("address", f"{reason.text}, and Swarm cannot change that")
     moving = {
         service.id
         for group in volumes.list_owned(view, node)

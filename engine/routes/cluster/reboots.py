@@ -15,6 +15,7 @@ from engine.http.requests import backend_of, body_decoder, flag, json_response
 from gotext.timestamps import rfc3339
 from manager.reboots.plan import Plan, begin_run, make_plan
 from manager.reboots.state import cancel_run, get_run, name_node
+from manager.survival.lookups import look_up_hosts
 from proto.errors import InvalidError
 from proto.ids import NodeID
 from proto.monitoring.rebootwire import (
@@ -31,7 +32,9 @@ from proto.monitoring.rebootwire import (
 async def _make_plan(request: web.Request, refs: list[str], *, if_needed: bool) -> Plan:
     backend = backend_of(request)
     view, leader = backend.control().view(), NodeID(backend.node_id)
-    return await run_in_thread(request, partial(make_plan, view, refs, leader, if_needed=if_needed))
+    lookups = await look_up_hosts(view.services.find("routed", True))
+    decide = partial(make_plan, view, refs, leader, lookups, if_needed=if_needed)
+    return await run_in_thread(request, decide)
 
 
 async def plan(request: web.Request) -> web.StreamResponse:

@@ -129,7 +129,7 @@ def test_site_and_data_survive_the_reboot_of_all(start):
 @pytest.mark.parametrize("step", RebootStep)
 def test_next_leader_continues_and_nobody_reboots_twice(start, step):
     """The leader's daemon is killed in a step of the first two turns."""
-    run = start("3 1")
+    run = start("3 1 replica")
     run.begin()
     for name in ("n4", "n2"):
         run.until(lambda name=name: run.is_at(name, step) or len(run.row.done) > (name == "n2"))
@@ -241,6 +241,16 @@ def test_restored_cluster_drops_the_run(start):
         run.cluster.require("n1", "restore --identity key state")
     view = run.hosts["n1"].store.view()
     assert (view.cluster.reboot.outcome, any(n.reboot for n in view.nodes)) == ("cancelled", False)
+
+
+def test_plan_names_a_host_that_does_not_follow_the_servers(start):
+    """Other names do."""
+    run = start("1 1 route")
+    run.keep_names()
+    run.swarm(f"{CREATE} old --route old.example.org:80 web:1")
+    run.cluster.loop.network.names["old.example.org"] = run.hosts["n2"].address
+    (outage,) = run.swarm("node reboot --dry-run n2").splitlines()[1:]
+    assert "the name old.example.org leads only to that node" in outage
 
 
 def test_only_nodes_that_need_it_reboot(start):

@@ -12,8 +12,8 @@ from proto.system.machine import LAB_REBOOTS_VARIABLE
 
 
 @pytest.fixture(autouse=True)
-def _without_programs(monkeypatch):
-    monkeypatch.delattr(asyncio, "create_subprocess_exec")
+def _without_programs(monkeypatch, tmp_path):
+    monkeypatch.setenv("PATH", str(tmp_path))
     monkeypatch.delenv(LAB_REBOOTS_VARIABLE, raising=False)
 
 
@@ -38,6 +38,17 @@ def test_process_that_is_no_system_service_cannot_reboot(monkeypatch):
     monkeypatch.setenv("SYSTEMD_EXEC_PID", str(os.getppid()))
     assert not booting.read_boot().is_rebootable
     with pytest.raises(RuntimeFailedError, match="not run by systemd"):
+        asyncio.run(booting.request_reboot())
+
+
+def test_system_service_reports_why_systemd_refuses(monkeypatch, tmp_path):
+    """The only program on its path is a script of this test."""
+    (program := tmp_path / "systemctl").write_text('#!/bin/sh\necho "$* is inhibited" >&2; exit 1')
+    program.chmod(0o755)
+    monkeypatch.setattr(os, "getppid", lambda: 1)
+    monkeypatch.setenv("SYSTEMD_EXEC_PID", str(os.getpid()))
+    assert booting.read_boot().is_rebootable
+    with pytest.raises(RuntimeFailedError, match=r"^systemctl reboot: reboot is inhibited$"):
         asyncio.run(booting.request_reboot())
 
 
