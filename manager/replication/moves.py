@@ -7,6 +7,7 @@ had stored a closed row and its last task had ended. So a move waits for no leas
 from __future__ import annotations
 
 from collections.abc import Sequence
+from functools import partial
 
 from msgspec.structs import replace
 
@@ -31,6 +32,8 @@ SENDING, CLOSING, STARTING = "sending", "closing", "starting"
 _DOWN = "it is down: swarm volume ls shows whether a copy was promoted"
 FAILING_SECONDS_MAX = 15.0
 """How long a move bears a node that is silent, or a link that fails."""
+FINAL_SECONDS_MAX = 3.0
+"""How long it waits for the final snapshot to reach the other standbys too."""
 
 
 def begin_move(
@@ -81,6 +84,10 @@ def advance_move(tx: Transaction, operation: VolumeOperation, seen: Observations
         if not operation.unchecked and all(_is_ahead(row, operation, seen) for row in rows):
             _close_volumes(tx, operation, seen)
     elif all(finals := [find_final(row, operation, seen) for row in rows]):
+        is_lacking = any(map(partial(_lacks_final, tx, seen), rows, finals, strict=True))
+        waited = seen.measure_condition(operation.id, "final", holds=is_lacking)
+        if is_lacking and waited < FINAL_SECONDS_MAX:
+            return
         moved = [
             operations.hand_over(tx, row, operation.destination, final)
             for row, final in zip(rows, finals, strict=True)
@@ -90,6 +97,12 @@ def advance_move(tx: Transaction, operation: VolumeOperation, seen: Observations
                 replace(row, move_failed_at=tx.now, move_error=rows[0].move_error) for row in moved
             ]
         operations.begin_phase(tx, operation, moved, phase=STARTING, message="switching")
+
+
+def _lacks_final(view: View, seen: Observations, row: ReplicatedVolume, final: str) -> bool:
+    """Tell whether a standby may share no snapshot with the next owner, and so get a whole copy."""
+    reports = (seen.find_report(row, s.node_id) for s in row.standbys if is_up(view, s.node_id))
+    return any(report is not None and report.head not in {"", final} for report in reports)
 
 
 def _close_volumes(tx: Transaction, operation: VolumeOperation, seen: Observations) -> None:

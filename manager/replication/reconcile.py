@@ -95,9 +95,11 @@ def _begin_needed(
     anchor = group.find_anchor(tx)
     if orphans := [row for row in rows if not is_up(tx, row.owner)]:
         orphans = [row for row in orphans if row.owner == orphans[0].owner]
+        # A rebooting owner is back with all writes before its run's deadline, or the mark goes.
+        is_awaited = (owner := tx.nodes.get(orphans[0].owner)) is not None and owner.awaits_reboot
         candidates = promotions.list_candidates(tx, orphans, seen, {})
         is_allowed = any(promotions.is_within_max_loss(orphans, found) for found in candidates)
-        if is_allowed and not group.find_obstacle(tx, orphans[0].owner):
+        if is_allowed and not is_awaited and not group.find_obstacle(tx, orphans[0].owner):
             promotions.begin_promotion(tx, orphans, derive_id(tx, orphans[0].id), 0.0)
         return
     destination = anchor or rows[0].owner

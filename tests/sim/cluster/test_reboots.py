@@ -199,6 +199,26 @@ def test_cancelled_run_leaves_nothing_behind(start, step, boots):
     assert run.list_listed() == list(run.hosts)
 
 
+@pytest.mark.parametrize(("copies", "drained"), [(3, ""), (2, "n1")])
+def test_no_copy_is_sent_whole_and_none_is_promoted(start, copies, drained):
+    """A third copy has another last snapshot. A standby that cannot run tasks could be promoted."""
+    run = start("1 2 replica")
+    run.swarm("volume update -o copies=1 replica_data")
+    run.swarm("volume migrate replica_data n2")
+    run.swarm("node update --availability pause n3")
+    run.swarm(f"volume update -o copies={copies} replica_data")
+    run.cluster.wait(20)
+    run.swarm("node update --availability active n3")
+    if drained:
+        run.swarm(f"node drain {drained}")
+    run.cluster.wait(20)
+    btrfs = run.cluster.features["replica"]._btrfs
+    before, run.hosts["n2"].boot_seconds = btrfs.whole_count, 90
+    assert ("cannot move" in run.begin()) == bool(drained)
+    assert run.finish() == ("completed", "", [1, 1, 1])
+    assert btrfs.whole_count == before
+
+
 def test_standby_is_confirmed_without_waiting_for_its_interval(start):
     """That may be longer than the deadline."""
     run = start("1 2 replica")
