@@ -95,3 +95,17 @@ def test_a_volume_is_created_restored_migrated_promoted_and_removed(site, admin,
     admin.wait_for("Volumes")
     assert site.get("/replication/v1/volumes") == []
     assert faults == []
+
+
+def test_application_says_what_the_loss_of_each_node_does(site, admin):
+    """With the remedy."""
+    site.swarm(
+        *("service", "create", "-d", "--name", "pinned", "--constraint", "node.hostname==m1"),
+        *("--mount", "src=pages,dst=/data", "web:1"),
+    )
+    admin.go("Services")
+    admin.link("pinned").click()
+    rows = admin.main.get_by_role("table", name="nodes").locator("tbody tr")
+    expect(rows.first).to_contain_text(re.compile("m1Stops.*volume pages is only on that node"))
+    expect(rows.last).to_contain_text("Goes on")
+    assert faults_of(admin, "survival") == []

@@ -180,7 +180,14 @@ def test_lists_streams_and_reports_show_only_visible_objects(world):
     query = f"all=1&since=1&until={int(time.time())}&verbose=1"
     extra = {"/doctor/v1/placement": "&node=w1", "/doctor/v1/simulation": "&kill=w1"}
     extra["/logs/v1/tasks"] = "&service=hidden-service"
-    paths = [f"{route.path}?{query}{extra.get(route.path, '')}" for route in listing]
+    named = {
+        "/applications/v1/progress",
+        "/applications/v1/survival",
+        "/applications/v1/replication",
+    }
+    paths = [f"{r.path}?{query}{extra.get(r.path, '')}" for r in listing if r.path not in named]
+    hidden = world.task("hidden")["ServiceID"]
+    paths += (f"/applications/v1/{name}?service={hidden}" for name in ("progress", "survival"))
     paths += ["/networks/bridge", "/swarm"]
     seen = dict(zip(paths, world.get("viewer", *paths), strict=True))
     everything = dict(zip(paths, world.get("admin", *paths), strict=True))
