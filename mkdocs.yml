@@ -19,6 +19,7 @@ nav:
       - guides/git.md
       - guides/ci.md
       - guides/migrations.md
+      - guides/staging.md
       - guides/team.md
       - guides/server-died.md
       - guides/all-servers-died.md

@@ -7,6 +7,7 @@ from containers and from name servers. It ends by itself when it has had no cont
 
 from __future__ import annotations
 
+import array  # noqa: F401 -- `recv_fds` imports it, when Python's files may be unreadable
 import os
 import signal
 import socket

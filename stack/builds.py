@@ -5,7 +5,9 @@ Source: the Compose Build Specification.
 
 from __future__ import annotations
 
+import contextlib
 import hashlib
+import posixpath
 import re
 from collections.abc import Mapping
 from graphlib import CycleError, TopologicalSorter
@@ -15,6 +17,7 @@ from proto.errors import InvalidError
 from proto.images.references import parse_reference, with_tag
 from proto.images.storenames import store_name
 from stack.loading.manifest import LoadSettings, Manifest
+from stack.promotion import ARGUMENTS_LABEL, format_arguments
 from stack.schema.buildkey import is_built, is_remote
 from stack.schema.keys import BUILD
 from stack.schema.mounts import absolute
@@ -82,11 +85,27 @@ def plan_builds(stack: str, manifest: Manifest, settings: LoadSettings) -> Stack
         build_secrets.update(builds[name].settings.pop("secret_names"))
         dropped = {"build", "platform", "pull_policy"}
         kept = {key: value for key, value in services[name].items() if key not in dropped}
-        services[name] = kept | {"image": images[name]}
+        services[name] = _label_arguments(kept | {"image": images[name]}, builds[name], settings)
     for service in services.values():
         build_secrets.difference_update(use.get("source") for use in service.get("secrets", ()))
     secrets = {k: v for k, v in manifest.get("secrets", {}).items() if k not in build_secrets}
     return StackBuilds(_in_order(builds), manifest | {"services": services, "secrets": secrets})
+
+
+def _label_arguments(
+    service: dict[str, Any], build: ServiceBuild, settings: LoadSettings
+) -> dict[str, Any]:
+    found = build.settings
+    if not (found["args"] or found.get("target")):
+        return service
+    dockerfile = found.get("dockerfile_inline")
+    if dockerfile is None and not is_remote(found["context"]):
+        with contextlib.suppress(OSError):  # The build reports that; all arguments count then.
+            name = found.get("dockerfile", "Dockerfile")
+            dockerfile = settings.read(posixpath.join(found["context"], name))
+    deploy, label = service.get("deploy", {}), format_arguments(found, dockerfile)
+    labels = (deploy.get("labels") or {}) | {ARGUMENTS_LABEL: label}
+    return service | {"deploy": deploy | {"labels": labels}} if label else service
 
 
 def _image_of(service: str, written: str) -> str:

@@ -9,6 +9,7 @@ from proto.late import LateName
 
 if TYPE_CHECKING:
     import cli.commands.backups.drill
+    import cli.commands.backups.refresh
     import cli.commands.backups.target
     import cli.commands.backups.volume
 else:
@@ -48,6 +49,11 @@ TABLES: dict[str, dict[str, Entry]] = {
         "verify": declare_command(
             cli.commands.backups.target.VERIFY, "Read and verify all data of all backups"
         ),
+    },
+    "stack": {
+        "refresh": declare_command(
+            cli.commands.backups.refresh.REFRESH, "Fill a stack's volumes from another's backups"
+        )
     },
     "volume": {
         "backup": declare_command(cli.commands.backups.volume.BACKUP, "Back up a volume now"),

@@ -139,7 +139,7 @@ LABELS: Mapping[str, Rule] = {
         "swarm.route swarm.update.max-error-rise swarm.update.on-push swarm.update.poll "
         "swarm.job.once swarm.volume.adopts swarm.volume.origin swarm.volumes.from "
         "swarm.project.source swarm.volumes.keep swarm.volume.copy "
-        "swarm.backup.continuous "
+        "swarm.backup.continuous swarm.build.arguments "
         # `backupcommands.py` has a further rule for the last three.
         "swarm.backup swarm.backup.keep swarm.backup.max-pause swarm.backup.method "
         "swarm.backup.schedule swarm.backup.dump swarm.backup.restore swarm.backup.check"

@@ -145,6 +145,12 @@ def _advise_unlock(view: View, row: ReplicatedVolume) -> str:
     return ""
 
 
+def _advise_more_copies(row: ReplicatedVolume, seen: Observations) -> str:
+    if NAME_TAKEN in seen.list_refusals(row).values():
+        return f"Remove that volume with swarm volume rm --node NODE {row.name}."
+    return "Start or join a node that meets its services' constraints, or lower its copies."
+
+
 def _find_copy_problems(
     view: View, row: ReplicatedVolume, group: Group, seen: Observations
 ) -> Iterator[VolumeProblem]:
@@ -158,8 +164,7 @@ def _find_copy_problems(
     if_full = f"A copy is full, with its own snapshots. {make_room}" if NO_SPACE in why else ""
     if len(present) + 1 < row.settings.copies:
         summary = f"it has {len(present) + 1} of {row.settings.copies} copies"
-        advice = "Start or join a node that meets its services' constraints, or lower its copies."
-        advice = if_full or advice
+        advice = if_full or _advise_more_copies(row, seen)
         yield VolumeProblem(
             DEGRADED, summary + (why or _describe_refusals(view, row, seen)), advice
         )

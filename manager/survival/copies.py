@@ -14,8 +14,9 @@ from manager.replication.promotions import Candidate, choose_candidate
 from manager.store import Transaction, View
 from manager.store.tasks.slots import is_wanted
 from manager.store.volumes.replicated.rows import is_up
+from manager.store.volumes.rows import get_volume
 from proto.ids import NodeID
-from proto.objects import ReplicatedVolume, VolumeStandby
+from proto.objects import ReplicatedVolume, VolumeContent, VolumeStandby
 
 
 def fail_over(tx: Transaction, node_id: NodeID, killed: Collection[NodeID]) -> None:
@@ -42,17 +43,25 @@ def list_complete(view: View, row: ReplicatedVolume) -> set[NodeID]:
     return {node_id for node_id in complete if is_up(view, node_id)}
 
 
+def has_namesake(view: View, name: str, node_id: NodeID) -> bool:
+    """Tell whether a node cannot keep a copy, since it has a local volume of that name."""
+    row = get_volume(view, node_id, name)
+    return bool(row.volume_created_at) and row.content is not VolumeContent.MISSING
+
+
 def add_planned(view: View, now: float) -> View:
     """Return a state in which each volume has an owner, and complete standbys if nodes fit."""
     tx = Transaction(view, now)
     for group in list_groups(view):
         rows = group.read_rows(view)
-        if all(list_complete(view, row) or row.settings.copies == 1 for row in rows):
+        is_done = all(list_complete(view, row) or row.settings.copies == 1 for row in rows)
+        if is_done or any(row.problems for row in rows):
             continue
         tasks = (task for task in group.list_tasks(view) if is_wanted(task))
         owner = next(filter(None, (*(r.owner for r in rows), *(t.node_id for t in tasks))), None)
         known = {standby.node_id for row in rows for standby in row.standbys}
         others = [key for key in group.list_eligible(view) if key != owner]
+        others = [key for key in others if not any(has_namesake(view, r.name, key) for r in rows)]
         others.sort(key=lambda key: (key not in known, bool(group.find_misfit(view, key))))
         for row in rows if owner else ():
             chosen = others[: row.settings.copies - 1]

@@ -28,7 +28,9 @@ from proto.states import TaskState
 from proto.volumes.hostpaths import HOME_LABEL, list_tied_paths
 from scheduler import has_eligible
 
-NO_QUORUM = Reason("quorum", "the managers lose their quorum", "run three managers")
+NO_QUORUM = Reason(
+    "quorum", "the managers lose their quorum", "keep a majority of three or five managers up"
+)
 
 
 class _Aftermath(NamedTuple):
@@ -179,7 +181,8 @@ def _explain_data(view: View, service: Service, killed: Collection[NodeID]) -> I
         yield Reason("volume", text, "keep the data of such paths in volumes")
     kept = list_data_names(view, spec.task)
     for mount in (mount for mount in spec.task.container.mounts if mount.source in kept):
-        what = f"{mount.target} of {spec.name}" if anonymous.get_origin(mount) else mount.source
+        is_unnamed = anonymous.get_origin(mount) or rows.is_template(mount.source)
+        what = f"{mount.target} of {spec.name}" if is_unnamed else mount.source
         remedy = replicate if stack else "replicate its volumes with swarm volume convert"
         yield Reason("volume", f"the volume {what} is only on that node", remedy)
     for row in list_mounted(view, spec.task):

@@ -19,10 +19,12 @@ from manager.store import Transaction, View
 from manager.store.volumes import anonymous, rows
 from manager.store.volumes.affinity import is_mount_bound
 from manager.store.volumes.replicated.rows import list_mounted, store_volume
+from manager.survival import copies
 from proto.databases.detection import is_database_path
 from proto.errors import ConflictError, InvalidError, PreconditionError
 from proto.objects import (
     LocalVolume,
+    Node,
     ReplicatedVolume,
     Service,
     VolumeContent,
@@ -33,6 +35,7 @@ from proto.text import quoted
 from proto.volumes.replication.options import format_settings, parse_settings
 from proto.volumes.replication.wire import VolumeChange, WireStep
 from scheduler import eligible
+from worker.copying.messages import VolumeFacts
 
 MAX_LOSS_DEFAULT = "30s"
 _GIB = 1 << 30
@@ -138,6 +141,22 @@ def _plan_update(
         yield WireStep(action="update", volume=row.name, options=format_settings(settings))
 
 
+def _list_fitting(services: Sequence[Service], nodes: Sequence[Node]) -> list[Node]:
+    return [node for node in nodes if all(eligible(s.spec.task, [node]) for s in services)]
+
+
+def _check_size(tx: Transaction, facts: VolumeFacts, node: Node, size: str) -> None:
+    size_bytes = parse_settings({"size": size}).size_bytes
+    if size_bytes <= (facts.used_bytes or 0):
+        raise InvalidError(f"its content does not fit into {size}")
+    planned = (row for row in tx.table(ReplicatedVolume) if row.created_at == tx.now)
+    taken = sum(row.settings.size_bytes for row in planned if row.owner == node.id)
+    if facts.spare_bytes is not None and size_bytes + taken > facts.spare_bytes:
+        raise InvalidError(
+            f"its node has no room for {size}: free some, or choose less with --size"
+        )
+
+
 def _plan_conversion(
     tx: Transaction,
     rights: Rights,
@@ -155,14 +174,18 @@ def _plan_conversion(
     others = [other for other in tx.nodes if other.id != node.id]
     for service in (service for service in users if not eligible(service.spec.task, others)):
         raise PreconditionError(f"no other node may run {service.spec.name}")
+    if all(copies.has_namesake(tx, row.name, other.id) for other in _list_fitting(users, others)):
+        raise PreconditionError(
+            "each other node has a volume of this name: see swarm volume ls --all-nodes, and "
+            "remove one with swarm volume rm --node"
+        )
     if facts.used_bytes is None and not chosen["size"]:
         raise PreconditionError(f"its node has not measured it: give --size {row.name}=SIZE")
     options = {
         "size": chosen["size"] or propose_size(facts.used_bytes or 0, is_database=is_database),
         "max-loss": chosen["max-loss"] or MAX_LOSS_DEFAULT,
     }
-    if parse_settings(options).size_bytes <= (facts.used_bytes or 0):
-        raise InvalidError(f"its content does not fit into {options['size']}")
+    _check_size(tx, facts, node, options["size"])
     change = VolumeChange(name=row.name, options=options)
     operation = local.request_conversion(tx, rights, (node, facts), change, row.name)
     for new in tx.table(ReplicatedVolume).find("name", row.name):

@@ -36,6 +36,12 @@ FIRST_START_PASSWORDS = (
 )
 """An image reads these only while its data folder is empty, also from the file `NAME_FILE`."""
 
+FIRST_START_NAMES = (
+    *("POSTGRES_USER", "POSTGRES_DB", "MYSQL_USER", "MYSQL_DATABASE"),
+    *("MARIADB_USER", "MARIADB_DATABASE", "MONGO_INITDB_ROOT_USERNAME"),
+)
+"""The same holds for these names of accounts and databases."""
+
 _DATA_PATH = re.compile(
     r"/var/lib/postgresql(/data|/[0-9]+(/docker|/main)?)?"
     r"|/var/lib/(mysql|mongodb|redis|valkey|clickhouse|cassandra|influxdb2?|rabbitmq|etcd)"

@@ -18,7 +18,7 @@ _NAMES = {
         "job.deadline job.once job.overlap job.schedule job.zone placement.strategy priority "
         "publish.address publish.source rebalance.auto route stopped update.canary "
         "update.max-error-rise update.on-push update.poll update.steps update.timeout "
-        "versions.kept volume.stay"
+        "versions.kept volume.stay build.arguments"
     ),
     "container": "api.account api.socket devices gpus image.store ipc pid privileged uts "
     f"archives archives.writable run variables volumes.from volumes.keep {_FOR_BINDS}",

@@ -8,6 +8,7 @@ import msgspec
 
 TARGET_PATH = "/backups/v1/target"
 STATUS_PATH = "/backups/v1/status"
+REFRESH_PATH = "/backups/v1/refresh"
 VOLUMES_PATH = "/backups/v1/volumes"
 JOBS_PATH = "/backups/v1/jobs"
 RECOVERY_PATH = "/backups/v1/recovery"
@@ -195,6 +196,35 @@ class VolumeChoice(_Wire, frozen=True, kw_only=True, forbid_unknown_fields=True)
     before: float = 0.0
     to: str = ""
     force: bool = False
+
+
+class RefreshSpec(_Wire, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """Asks to fill the `Volumes` of `Stack`, by default all, from the backups of stack `Source`.
+
+    `Before` is as for a restore.
+    """
+
+    stack: str
+    source: str
+    volumes: tuple[str, ...] = ()
+    before: float = 0.0
+
+
+class WireRefill(_Wire, frozen=True, kw_only=True):
+    """A volume that gets the data which the volume `Source` had at `TakenAt`."""
+
+    source: str
+    source_collection: str
+    taken_at: str
+    volume: str
+    collection: str
+
+
+class WireRefreshPlan(_Wire, frozen=True, kw_only=True):
+    """Whose data would land where. `Notes` say why other volumes stay as they are."""
+
+    refills: tuple[WireRefill, ...]
+    notes: tuple[str, ...]
 
 
 class DrillSpec(_Wire, frozen=True, kw_only=True, forbid_unknown_fields=True):

@@ -92,6 +92,7 @@ GUIDES = (
     "ci",
     "team",
     "migrations",
+    "staging",
     "server-died",
     "all-servers-died",
 )

@@ -42,7 +42,7 @@ from worker.backups.taking import take_backup, take_backups
 from worker.copying.messages import Inventory, ListVolumes, VolumeFacts
 from worker.copying.support import find_replica_obstacle
 from worker.copying.volumes import find_obstacle, find_volume
-from worker.diskspace import MakeRoom, make_no_room
+from worker.diskspace import MakeRoom, make_no_room, spare_bytes
 from worker.files import tree
 from worker.runtime.project import copies
 from worker.standalone.containers import StandaloneContainers
@@ -193,7 +193,11 @@ async def _take_inventory(host: Host, order: ListVolumes) -> Inventory:
     if order.measured:
         paths = {v.name: v.path for v in volumes if v.name in order.measured and not v.is_mounted}
         sizes = await _measure(paths)
-        measured = (replace(v, used_bytes=sizes.get(v.name)) for v in inventory.volumes)
+        spare = spare_bytes(host.state_dir)
+        measured = (
+            replace(facts, used_bytes=sizes.get(facts.name), spare_bytes=spare)
+            for facts in inventory.volumes
+        )
         inventory = replace(inventory, volumes=tuple(measured))
     if order.paths:
         untied = partial(list_untied, order.paths, host.state_dir)

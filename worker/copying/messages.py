@@ -40,6 +40,8 @@ class VolumeFacts(msgspec.Struct, frozen=True, kw_only=True):
     has_slot: bool = False
     """Whether a database in it keeps its log for continuous backups."""
     used_bytes: int | None = None
+    spare_bytes: int | None = None
+    """What its node has free for a replicated volume, if it was to be measured."""
 
 
 class Inventory(Message, frozen=True):

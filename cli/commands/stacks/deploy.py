@@ -93,6 +93,8 @@ def prepare_deployment(
     """Read and convert the files, and print the warnings about them."""
     stack, loaded = _load(console, flags, stack, selection, inputs)
     loaded, builds = with_builds(stack, loaded)
+    if "images-from" in flags:
+        loaded, builds = _take_images(console, flags, loaded), {}
     allowed: list[str] = []
     if allowable(loaded.manifest["services"].values()):
         cluster = console.engine.get("/swarm")["Spec"]
@@ -101,6 +103,16 @@ def prepare_deployment(
     for warning in warnings_of(loaded.manifest, allowed):
         console.warn(warning)
     return Prepared(stack, loaded, conversion, builds)
+
+
+def _take_images(console: Console, flags: Flags, loaded: LoadedStack) -> LoadedStack:
+    from stack.promotion import take_images  # noqa: PLC0415 -- only then
+
+    if flags.has_any("watch", "pull"):
+        raise CommandError("--images-from cannot be combined with --watch or --pull")
+    other = checked_name(flags.text("images-from"))
+    running = console.engine.get("/services", stack_filter(other))
+    return loaded._replace(manifest=take_images(loaded.manifest, other, running))
 
 
 def _deploy(

@@ -79,7 +79,7 @@ def deployment_request(
         body["Substitutions"] = substitutions
     built = build()
     body["Services"], unresolved = _services(console, flags, stack, specs, built)
-    if not flags.has_any("pull", "resolve-image"):
+    if not flags.has_any("pull", "resolve-image", "images-from"):
         _hold_images(stack, loaded, body["Services"], built)
     try:
         check_size(stack, body)

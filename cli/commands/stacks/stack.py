@@ -264,6 +264,7 @@ _FROM_FILES = (
     ENV_FILE,
     _PROFILE,
     Flag("build", "", "Also build the services that have both build and image"),
+    Flag("images-from", "string", "Build nothing, and use the images that this stack runs"),
     Flag("watch", "", "Build and deploy again whenever a source file changes", "w"),
     Flag(
         "pull", "", "Also give services with data the newest image of their tag", parse=_parse_pull

@@ -18,6 +18,7 @@ from proto.volumes.backupwire import (
     JOBS_PATH,
     NODE_PATH,
     RECOVERY_PATH,
+    REFRESH_PATH,
     STATUS_PATH,
     TARGET_PATH,
     TRIAL_SECONDS_MAX,
@@ -28,12 +29,14 @@ from proto.volumes.backupwire import (
     RecoveryKeys,
     RecoveryPlan,
     RecoverySpec,
+    RefreshSpec,
     TargetAccess,
     TargetSpec,
     VolumeChoice,
     WireBackupSet,
     WireBackupStatus,
     WireJob,
+    WireRefreshPlan,
     WireTarget,
 )
 
@@ -74,6 +77,20 @@ def _act_on_volume(path: str, handler: Handler, action: str, doc: Doc) -> Route:
         retry=Kind.REPEATABLE,
         body=Body(body_decoder(VolumeChoice), _BODY_BYTES_MAX),
         audit_details=_describe_choice,
+        doc=doc,
+    )
+
+
+def _refresh(path: str, handler: Handler, doc: Doc) -> Route:
+    def describe(_request: web.Request, spec: RefreshSpec) -> Mapping[str, str]:
+        return {"stack": spec.stack, "from": spec.source}
+
+    return Route(
+        *("POST", f"{REFRESH_PATH}{path}", call_late(handler), "backup.restore", whole("backup")),
+        place=Place.LEADER,
+        retry=Kind.REPEATABLE,
+        body=Body(body_decoder(RefreshSpec), _BODY_BYTES_MAX),
+        audit_details=describe,
         doc=doc,
     )
 
@@ -172,6 +189,21 @@ ROUTES = (
     _act_on_volume(
         *("restore", engine.volumes.backups.volumes.restore, "backup.restore"),
         _describe_job("Queue the restore of a volume."),
+    ),
+    _refresh(
+        "/plan",
+        engine.volumes.backups.volumes.plan_refresh,
+        Doc("Say whose data a refresh puts where.", request=RefreshSpec, response=WireRefreshPlan),
+    ),
+    _refresh(
+        "",
+        engine.volumes.backups.volumes.refresh,
+        Doc(
+            "Queue the restores of one stack's backups into the volumes of another.",
+            request=RefreshSpec,
+            response=list[WireJob],
+            status=202,
+        ),
     ),
     _act_on_volume(
         *("cancel", engine.volumes.backups.volumes.cancel, "backup.restore"),

@@ -24,7 +24,7 @@ from engine.listing.lists import list_response
 from engine.volumes.backups.convert import convert_job, convert_set
 from manager.access.actions import HOST_ACCESS
 from manager.access.rights import Rights
-from manager.backups import requests
+from manager.backups import refreshing, requests
 from manager.backups.coverage import list_excluded, list_omitted
 from manager.backups.jobs import require_target
 from manager.backups.problems import describe_pause
@@ -37,7 +37,7 @@ from proto.errors import ConflictError, NotFoundError, PreconditionError
 from proto.ids import new_id
 from proto.objects import BackupJob, Node
 from proto.objects.backups import BACKUP, REMOVE
-from proto.volumes.backupwire import VolumeChoice, WireBackupStatus
+from proto.volumes.backupwire import RefreshSpec, VolumeChoice, WireBackupStatus
 from worker.copying.messages import VolumeFacts
 
 
@@ -158,6 +158,22 @@ async def restore(request: web.Request) -> web.StreamResponse:
         request,
         lambda tx, job_id: requests.request_restore(tx, rights_of(request), choice, node, job_id),
     )
+
+
+async def plan_refresh(request: web.Request) -> web.StreamResponse:
+    """Say whose data a refresh would put where."""
+    spec = await body_decoder(RefreshSpec)(request)
+    view = backup_backend_of(request).backup_links.store().view()
+    return json_response(refreshing.plan_refresh(view, rights_of(request), spec).describe())
+
+
+async def refresh(request: web.Request) -> web.StreamResponse:
+    """Queue the restores that fill one stack's volumes from another's backups."""
+    spec, rights = await body_decoder(RefreshSpec)(request), rights_of(request)
+    key = attempt_of(request).object_id or new_id(request.app[RNG])
+    store = backup_backend_of(request).backup_links.store()
+    jobs = await store.update(lambda tx: refreshing.request_refresh(tx, rights, spec, key))
+    return json_response(list(map(convert_job, jobs)), 202)
 
 
 async def remove(request: web.Request) -> web.StreamResponse:

@@ -123,6 +123,20 @@ def test_what_cannot_be_fixed_is_named(shop):
     assert f"does not survive the loss of {task.host.name}" in outcome.errors
 
 
+def test_plan_promises_no_copy_for_which_no_node_has_room_or_the_name(shop):
+    """Such a volume stays local."""
+    (task,) = shop.list_running("shop_db")
+    assert (
+        "no room for 14T"
+        in shop.run("n1", "stack replicate shop --dry-run --size named=14T").errors
+    )
+    for name in shop.hosts.keys() - {task.host.name}:
+        shop.require(name, "volume create shop_named")
+    outcome = shop.run("n1", "stack replicate shop --dry-run")
+    assert "each other node has a volume of this name" in outcome.errors
+    assert f"If node {task.host.name} dies, shop stops" in outcome.output
+
+
 def test_bad_options_change_nothing(shop):
     """The error names the option."""
     for options, error in (
