@@ -46,8 +46,8 @@ Swarm stores the settings that Docker's API lacks in labels. `swarm` has flags f
 
 - `swarm.drain.order` and [`swarm.builder`](build.md#building-on-another-node) are node labels, and
   `swarm.volume.*` are volume labels in a mount.
-- `swarm.outage.wait`, `swarm.preemption`, `swarm.rebalance.joined` and `swarm.volume.trash` are
-  cluster labels, which
+- `swarm.catalog`, `swarm.outage.wait`, `swarm.preemption`, `swarm.rebalance.joined` and
+  `swarm.volume.trash` are cluster labels, which
   `swarm update` sets.
 - `swarm.placement.strategy` also applies to the cluster, and `swarm.versions.kept` to secrets and
   configs.

@@ -27,6 +27,14 @@ _FIELDS: Mapping[str, tuple[str, str]] = {
 }
 
 
+_TEXT_LABELS = {
+    "catalog": "swarm.catalog",
+    "outage-wait": "swarm.outage.wait",
+    "volume-trash": "swarm.volume.trash",
+}
+"""The flags whose text becomes a label of the cluster, which the leader checks."""
+
+
 def merged(spec: Mapping[str, Any], flags: Flags) -> ClusterSpec:
     """Return a spec in which the values of the given flags replace the old ones."""
     new: ClusterSpec = {name: value for name, value in spec.items()}  # noqa: C416 -- a copy
@@ -48,15 +56,8 @@ def merged(spec: Mapping[str, Any], flags: Flags) -> ClusterSpec:
 
         chosen = {STRATEGY.label: flags.text("placement-strategy")}
         new["Labels"] = {**(new.get("Labels") or {}), **chosen}
-    if "outage-wait" in flags:
-        from proto.services.choices import OUTAGE_WAIT  # noqa: PLC0415 -- rare
-
-        new["Labels"] = {**(new.get("Labels") or {}), OUTAGE_WAIT.label: flags.text("outage-wait")}
-    if "volume-trash" in flags:
-        from proto.services.choices import VOLUME_TRASH  # noqa: PLC0415 -- rare
-
-        period = {VOLUME_TRASH.label: flags.text("volume-trash")}
-        new["Labels"] = {**(new.get("Labels") or {}), **period}
+    if texts := {label: flags.text(name) for name, label in _TEXT_LABELS.items() if name in flags}:
+        new["Labels"] = {**(new.get("Labels") or {}), **texts}
     if "preemption" in flags:
         from proto.services.choices import PREEMPTION  # noqa: PLC0415 -- rare
 

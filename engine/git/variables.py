@@ -35,6 +35,7 @@ async def list_variables(request: web.Request) -> web.StreamResponse:
             collection=known.collection,
             variables=sorted(variables, key=lambda variable: variable.name),
             last_used=list(known.last_used),
+            generated=known.generated,
         )
     )
 

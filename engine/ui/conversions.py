@@ -39,6 +39,11 @@ _PROGRAM = Program(
     find_module(engine.ui.composechild.main), niceness=5, memory_bytes=MEMORY_BYTES_MAX
 )
 
+_TOO_LARGE = (
+    "the compose file could not be read within the limits of time and memory: split it, or use "
+    "swarm stack deploy"
+)
+
 
 class Conversions:
     """The queue of one manager."""
@@ -66,14 +71,14 @@ class Conversions:
             self._waiting -= Counter([caller])
 
 
-async def in_child(job: bytes) -> bytes:
-    """Return the output of `composechild` for an input.
+async def in_child(job: bytes, program: Program = _PROGRAM, problem: str = _TOO_LARGE) -> bytes:
+    """Return the output of a program for an input, by default of `composechild`.
 
     Raises:
         InvalidError: it has exceeded a limit.
     """
     # A traceback may quote the file.
-    process = await start_child(_PROGRAM, stderr=asyncio.subprocess.DEVNULL)
+    process = await start_child(program, stderr=asyncio.subprocess.DEVNULL)
     try:
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(CONVERSION_SECONDS_MAX):
@@ -81,9 +86,6 @@ async def in_child(job: bytes) -> bytes:
             if process.returncode == 0:
                 return output
         log.warning("compose_file_not_converted", exit_code=process.returncode)
-        raise InvalidError(
-            "the compose file could not be read within the limits of time and memory: split it, "
-            "or use swarm stack deploy"
-        )
+        raise InvalidError(problem)
     finally:
         await end_child(process)

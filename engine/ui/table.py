@@ -7,13 +7,15 @@ from typing import TYPE_CHECKING
 from engine.convert.compose import COMPOSE_BYTES_MAX, WireCompose, WireConverted
 from engine.convert.usage import WireSample, WireUsage
 from engine.gate.route import Body, Consistency, Doc, Route
-from engine.gate.targets import listed
+from engine.gate.targets import listed, whole
 from engine.http.transport.frames import JSON_LINES_TYPE
 from engine.routes.services.stacks import ANY_STACK
+from proto.deployments.templatewire import TEMPLATES_PATH, WireTemplate, WireTemplateProject
 from proto.late import LateName, call_late
 
 if TYPE_CHECKING:
     import engine.ui.compose
+    import engine.ui.templates
     import engine.ui.usage
     import engine.ui.watch
 else:
@@ -39,6 +41,20 @@ ROUTES = (
             "Convert a compose file to a deployment, or list its errors; it changes nothing.",
             request=WireCompose,
             response=WireConverted,
+        ),
+    ),
+    Route(
+        *("GET", TEMPLATES_PATH, call_late(engine.ui.templates.list_templates)),
+        *("stack.deploy", whole("stack")),
+        doc=Doc("List the templates of the cluster's catalog.", response=list[WireTemplate]),
+    ),
+    Route(
+        *("GET", f"{TEMPLATES_PATH}/project", call_late(engine.ui.templates.translate)),
+        *("stack.deploy", whole("stack")),
+        doc=Doc(
+            "Translate a template into the files of a project; it changes nothing.",
+            query={"name": "The template.", "host": "The application's host name."},
+            response=WireTemplateProject,
         ),
     ),
     Route(

@@ -162,7 +162,7 @@ LABELS: Mapping[str, Rule] = {
         for label in (
             *("swarm.builder", "swarm.build.cache.v1", "swarm.drain.order", "swarm.volume.trash"),
             *("swarm.outage.wait", "swarm.preemption", "swarm.rebalance.joined", "swarm.worker."),
-            *("swarm.trial.isolated", "swarm.public-address"),
+            *("swarm.trial.isolated", "swarm.public-address", "swarm.catalog"),
         )
     },
 }

@@ -61,6 +61,7 @@ def make_plan(
     """
     if view.feature_level < FEATURE_LEVEL:
         raise PreconditionError("cannot reboot nodes until all managers are upgraded")
+    _refuse_second_run(view)
     chosen = {node.id: node for node in [find_node(view, ref) for ref in refs] or view.nodes}
     plan = Plan([], [])
     for node in sorted(chosen.values(), key=lambda n: (n.id == leader, n.role, n.name, n.id)):
@@ -73,6 +74,13 @@ def make_plan(
         else:
             plan.skipped.append((node, obstacle))
     return plan
+
+
+def _refuse_second_run(view: View) -> None:
+    if (run := get_run(view)) is not None and run.is_running:
+        raise ConflictError(
+            "a reboot is under way: follow it with swarm node reboot, or end it with --cancel"
+        )
 
 
 def _find_obstacle(node: Node) -> str:
@@ -154,10 +162,7 @@ def begin_run(tx: Transaction, plan: Plan, accepted: Collection[str]) -> None:
     Raises:
         ConflictError: another run is under way, or an outage was not accepted.
     """
-    if (run := get_run(tx)) is not None and run.is_running:
-        raise ConflictError(
-            "a reboot is under way: follow it with swarm node reboot, or end it with --cancel"
-        )
+    _refuse_second_run(tx)
     for node, outages in plan.turns:
         for outage in (outage for outage in outages if outage.subject not in accepted):
             raise ConflictError(

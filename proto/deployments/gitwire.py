@@ -70,6 +70,7 @@ class VariablesChange(_Wire, frozen=True, kw_only=True, forbid_unknown_fields=Tr
 class WireVariables(_Wire, frozen=True, kw_only=True):
     """The variables of a stack. `LastUsed` names those for which its last deployment had values.
 
+    `Generated` names the secret ones that a deployer can read.
     `RefusesHarm` is always true: it tells clients of 0.4 to name their `Substitutions`.
     """
 
@@ -77,6 +78,7 @@ class WireVariables(_Wire, frozen=True, kw_only=True):
     variables: list[WireVariable]
     last_used: list[str]
     refuses_harm: bool = True
+    generated: tuple[str, ...] = ()
 
 
 class FollowChange(_Wire, frozen=True, kw_only=True, forbid_unknown_fields=True):

@@ -30,7 +30,7 @@ _NAMES = {
     ),
     "node": "builder drain.order public-address",
     "secret or config": "project.source versions.kept",
-    "cluster": "outage.wait placement.strategy preemption rebalance.joined volume.trash",
+    "cluster": "catalog outage.wait placement.strategy preemption rebalance.joined volume.trash",
 }
 _SIMILAR_PREFIX = re.compile(r"\s*(?:x-)?(?:swarm[sd]?|swram|sawrm|swam|swrm)[._-]", re.IGNORECASE)
 _SIMILARITY_MIN = 0.8

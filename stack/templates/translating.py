@@ -5,10 +5,11 @@ from __future__ import annotations
 import posixpath
 import re
 from collections.abc import Iterator, Mapping
-from typing import Any, NamedTuple
+from typing import Any
 
 import msgspec
 
+from proto.deployments.templatewire import WireTemplateProject
 from proto.errors import InvalidError
 from proto.routing.routes import ROUTE_LABEL, read_routes
 from proto.text import printable
@@ -39,16 +40,6 @@ class Origin(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     host: str
 
 
-class Project(NamedTuple):
-    """The texts of a project by their paths, and what its user has to know."""
-
-    files: Mapping[str, str]
-    hosts: list[str]
-    accesses: list[str]
-    required: list[str]
-    empty: list[str]
-
-
 class _Template(msgspec.Struct):
     services: dict[str, dict[str, Any]]
     volumes: dict[str, dict[str, Any] | None] | None = None
@@ -64,7 +55,7 @@ class _Keys(msgspec.Struct):
     expose: list[str | int] = []
 
 
-def translate(text: str, origin: Origin) -> Project:
+def translate(text: str, origin: Origin) -> WireTemplateProject:
     """Return the project for a template.
 
     Raises:
@@ -101,7 +92,7 @@ class _Translation:
         main = next(iter([*mains, *(address for _, address, _ in self._routes)]), "")
         self._variables = Variables(_list_texts(template.services), origin.host, main)
 
-    def build(self) -> Project:
+    def build(self) -> WireTemplateProject:
         services = {name: self._translate(name) for name in self._keys}
         variables = self._variables
         for address in sorted(variables.addresses - {address for _, address, _ in self._routes}):
@@ -114,7 +105,7 @@ class _Translation:
             **self._rewrite(sections),
         }
         hosts = (variables.name_host(address).partition("$")[0] for _, address, _ in self._routes)
-        return Project(
+        return WireTemplateProject(
             {COMPOSE_FILES[0]: dump_yaml({k: v for k, v in file.items() if v}), **self._files},
             sorted({prefix + self._origin.host for prefix in hosts}),
             [printable(text, 300) for text in _list_accesses(file)],

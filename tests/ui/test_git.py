@@ -218,3 +218,41 @@ def test_refused_commit_is_forced_and_its_result_is_listed(admin, site, server):
     force = {"Even if the compose file or a variable is missing": True}
     assert admin.act("Deploy again", force) == "swarm stack redeploy --force moved"
     expect(admin.main).to_contain_text("Removed services: moved_db")
+
+
+NOTES = """\
+# slogan: Notes for a team
+# port: 80
+services:
+  notes:
+    image: web:1
+    environment: [SERVICE_URL_NOTES, LOGIN=$SERVICE_PASSWORD_ADMIN]
+    volumes:
+      - {type: bind, source: ./motd, target: /motd, content: hello}
+      - /etc/hostname:/node:ro
+"""
+
+
+def test_a_template_becomes_an_application_whose_login_can_be_read(site, server, admin):
+    """The review names its access to the host."""
+    catalog = server.create("catalog")
+    (catalog.path / "templates/compose").mkdir(parents=True)
+    catalog.commit({"templates/compose/notes.yaml": NOTES})
+    site.swarm("update", "--catalog", catalog.url)
+    assert "Notes for a team" in site.swarm("template", "search", "team")
+    fill_application(admin, "Template", {"Search": "team", "Host name": "notes.test"})
+    admin.main.get_by_label("Template", exact=True).select_option("notes")
+    assert faults_of(admin, "template") == []
+    admin.button("Review and create").click()
+    expect(admin.dialog).to_contain_text("mounts /etc/hostname of its node")
+    assert "swarm template get --host notes.test notes notes" in admin.submit()
+    admin.wait_for("notes")
+    login = _eventually(
+        lambda: site.swarm("exec", "notes_notes.1", "sh", "-c", "echo $LOGIN", check=False).strip()
+    )
+    assert site.swarm("exec", "notes_notes.1", "cat", "/motd") == "hello"
+    admin.section("Variables")
+    admin.button("Show SERVICE_PASSWORD_ADMIN").click()
+    admin.dialog.get_by_role("button", name="Show", exact=True).click()
+    expect(admin.dialog).to_contain_text(login)
+    assert "SERVICE_PASSWORD_ADMIN" in site.swarm("audit", "--format=json")

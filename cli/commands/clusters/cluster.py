@@ -296,6 +296,7 @@ _SETTINGS = (
         "",
         boolean,
     ),
+    Flag("catalog", "url", "The git address of the catalog of templates"),
     Flag(
         "volume-trash",
         "duration",

@@ -17,52 +17,39 @@ from cli.files.privatefile import write_private
 from cli.output.views import Listing
 from cli.parsing.flags import Flag, Flags
 from cli.program import Console, Spec
-from proto.text import did_you_mean, printable, quoted, system_reason
+from proto.deployments.templatewire import TEMPLATES_PATH, WireTemplate
+from proto.deployments.templatewire import WireTemplateProject as Project
+from proto.text import system_reason
 from stack.loading.filenames import COMPOSE_FILES
-from stack.templates.header import is_hidden, read_header
 
 if TYPE_CHECKING:
-    from cli.commands.templates.catalog import Catalog
-    from stack.templates.translating import Project
+    from stack.templates.catalog import Catalog
 
 # ruff: noqa: PLC0415 -- The completion of a command loads neither YAML nor tar.
 
 _COLUMNS = ("Name", "Description")
 _TEMPLATES = Listing({name: name.upper() for name in _COLUMNS}, _COLUMNS)
-_CATALOG = Flag("catalog", "url", "The git address of the catalog (default $SWARM_CATALOG)")
+_CATALOG = Flag("catalog", "url", "The git address of a catalog (default: the cluster's)")
 
 
-def _open_catalog(flags: Flags) -> Catalog:
-    from cli.commands.templates.catalog import Catalog
+def _open_catalog(address: str, commit: str = "") -> Catalog:
+    from stack.templates.catalog import Catalog
 
-    if address := flags.text("catalog") or os.environ.get("SWARM_CATALOG"):
-        return Catalog(address)
-    raise CommandError("name the git address of a catalog, with --catalog or SWARM_CATALOG")
+    cache = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache", "swarm/catalogs")
+    return Catalog(address, cache, commit)
 
 
 def _search(console: Console, flags: Flags, words: list[str]) -> None:
-    rows = []
-    for name, text in sorted(_open_catalog(flags).read_templates().items()):
-        header = read_header(text)
-        said = " ".join((name, *(header.get(key, "") for key in ("slogan", "tags", "category"))))
-        if not is_hidden(header) and all(word.lower() in said.lower() for word in words):
-            rows.append({"Name": name, "Description": printable(header.get("slogan", ""), 100)})
+    if address := flags.text("catalog"):
+        templates = _open_catalog(address).list_templates()
+    else:
+        templates = msgspec.convert(console.engine.get(TEMPLATES_PATH), list[WireTemplate])
+    rows = [
+        {"Name": row.name, "Description": row.description}
+        for row in templates
+        if all(w.lower() in f"{row.name} {row.description} {row.keywords}".lower() for w in words)
+    ]
     common.show(console, flags, _TEMPLATES, rows)
-
-
-def _translate(catalog: Catalog, name: str, host: str) -> Project:
-    from stack.templates.translating import Origin, translate
-
-    templates = catalog.read_templates()
-    if name not in templates:
-        raise CommandError(
-            f"the catalog has no template {quoted(name)}{did_you_mean(name, templates)}"
-        )
-    project = translate(templates[name], Origin(catalog.address, name, catalog.commit, host))
-    notice = catalog.read_license()
-    return project._replace(
-        files={**project.files, **({"LICENSE.template": notice} if notice else {})}
-    )
 
 
 def _get(console: Console, flags: Flags, arguments: list[str]) -> None:
@@ -73,14 +60,17 @@ def _get(console: Console, flags: Flags, arguments: list[str]) -> None:
         raise CommandError(
             f"{folder} exists: name another folder, or run swarm template update in it"
         )
-    project = _translate(_open_catalog(flags), name, flags.text("host"))
+    if address := flags.text("catalog"):
+        project = _open_catalog(address).translate(name, flags.text("host"))
+    else:
+        query = {"name": name, "host": flags.text("host")}
+        project = msgspec.convert(console.engine.get(f"{TEMPLATES_PATH}/project", query), Project)
     _write_files(folder, project.files)
     _report(console, project, None)
     console.line(f"Read {folder / COMPOSE_FILES[0]}, and deploy it: cd {folder} && swarm up")
 
 
 def _update(console: Console, _flags: Flags, _arguments: list[str]) -> None:
-    from cli.commands.templates.catalog import Catalog
     from stack.document import read_document
     from stack.templates.translating import ORIGIN, Origin
 
@@ -90,7 +80,7 @@ def _update(console: Console, _flags: Flags, _arguments: list[str]) -> None:
     except msgspec.ValidationError as error:
         raise CommandError(f"{COMPOSE_FILES[0]} has no valid {ORIGIN}: {error}") from None
     old, new = (
-        _translate(Catalog(origin.catalog, commit), origin.name, origin.host)
+        _open_catalog(origin.catalog, commit).translate(origin.name, origin.host)
         for commit in (origin.commit, "")
     )
     merged, conflicts = {}, []
@@ -108,7 +98,7 @@ def _update(console: Console, _flags: Flags, _arguments: list[str]) -> None:
 
 def _merge(path: str, base: str, new: str) -> tuple[str, bool]:
     """Return the user's file with the template's changes, and whether none conflicts."""
-    from cli.commands.templates.catalog import run_git
+    from stack.templates.catalog import run_git
 
     if not Path(path).exists():
         return new, True

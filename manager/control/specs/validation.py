@@ -349,6 +349,10 @@ def check_cluster_spec(spec: ClusterSpec) -> None:
     OUTAGE_WAIT.check(spec.labels, "cluster")
     VOLUME_TRASH.check(spec.labels, "cluster")
     PREEMPTION.check(spec.labels, "cluster")
+    if address := spec.labels.get("swarm.catalog"):
+        from proto.deployments.templatewire import check_address  # noqa: PLC0415 -- only then
+
+        check_address(address)
     if spec.task_history_retention_limit < 0:
         raise InvalidError(
             f"task history limit is {spec.task_history_retention_limit}: it cannot be negative"

@@ -60,6 +60,7 @@ class KnownVariables(NamedTuple):
     values: Mapping[str, str] = {}
     secrets: tuple[str, ...] = ()
     last_used: tuple[str, ...] = ()
+    generated: tuple[str, ...] = ()
 
 
 def get_variables(
@@ -91,7 +92,7 @@ def read_variables(view: View, stack: str, *, for_previews: bool = False) -> Kno
     last_used = revisions[0].variables if revisions else ()
     is_shown = reads_collection(view, rights_in(view), collection)
     values = row.values if is_shown else dict.fromkeys(row.values, HIDDEN)
-    return KnownVariables(collection, values, tuple(sorted(row.secrets)), last_used)
+    return KnownVariables(collection, values, tuple(sorted(row.secrets)), last_used, row.generated)
 
 
 def change_variables(

@@ -84,7 +84,7 @@ def test_update_merges_into_the_users_edits(tmp_path):
     """With real git, and files as Windows saves them. A conflict is marked."""
     catalog, project = tmp_path / "catalog", tmp_path / "wiki"
     (catalog / "templates/compose").mkdir(parents=True)
-    variables = os.environ | {"SWARM_CATALOG": str(catalog), "XDG_CACHE_HOME": str(tmp_path)}
+    variables = os.environ | {"XDG_CACHE_HOME": str(tmp_path)}
 
     def publish(text):
         (catalog / "templates/compose/wiki.yaml").write_text(text, "utf-8-sig", newline="\r\n")
@@ -94,6 +94,7 @@ def test_update_merges_into_the_users_edits(tmp_path):
 
     def run(folder, *words):
         command = [Path(sys.executable).with_name("swarm"), "template", *words]
+        command += [f"--catalog={catalog}"] * (words != ("update",))
         done = subprocess.run(
             command, cwd=folder, env=variables, capture_output=True, text=True, check=False
         )

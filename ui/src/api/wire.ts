@@ -1626,6 +1626,20 @@ export interface TaskSpec {
   Runtime: string;
 }
 
+export interface Template {
+  Name: string;
+  Description: string;
+  Keywords: string;
+}
+
+export interface TemplateProject {
+  Files: Record<string, string>;
+  Hosts: string[];
+  Accesses: string[];
+  Required: string[];
+  Empty: string[];
+}
+
 export interface Token {
   ID: string;
   Name: string;
@@ -1718,6 +1732,7 @@ export interface Variables {
   Variables: Variable[];
   LastUsed: string[];
   RefusesHarm: boolean;
+  Generated: string[];
 }
 
 export interface Volume {

@@ -21,11 +21,13 @@ import { SECRET_HINT, VARIABLES_FIELD } from "../variables/actions";
 import { type Application, BLANK, type Kind, suggestName } from "./application";
 import { listServices } from "./composetext";
 import { reviewApplication } from "./create";
+import { TemplateSource } from "./TemplateSource";
 
 const KINDS = [
   ["", "Git repository"],
   ["compose", "Compose file"],
   ["image", "Image"],
+  ["template", "Template"],
 ] as const;
 
 // It outlives a visit to another page. It may contain secrets, so it is only in memory.
@@ -87,6 +89,7 @@ export function NewApplication() {
           {kind === "git" && <GitSource {...props} />}
           {kind === "compose" && <ComposeSource {...props} />}
           {kind === "image" && <ImageSource {...props} />}
+          {kind === "template" && <TemplateSource {...bind(props, "template")} />}
           <div class="fields">
             <Field
               label="Application name"
@@ -196,6 +199,7 @@ function Variables(props: PartProps & { kind: Kind }) {
     git: "The review asks for those that the repository needs. They stand in for an uncommitted .env file.",
     image: "Variables become the environment, and secret ones files in /run/secrets.",
     compose: "",
+    template: "Passwords are generated. The review names the variables that the template needs.",
   };
   return (
     <Card title="Variables" actions={add}>
@@ -246,7 +250,8 @@ function AddressFields(props: PartProps & { kind: Kind }) {
       <Field
         label="Host name"
         placeholder="shop.example.com"
-        hint="It gets HTTPS and a certificate; point its DNS records at the nodes. Leave it empty if the compose file has routes, or none is needed."
+        hint={`It gets HTTPS and a certificate; point its DNS records at the nodes. ${kind === "template" ? "" : "Leave it empty if the compose file has routes, or none is needed."}`}
+        required={kind === "template"}
         {...bind(props, "host")}
       />
       <div class="fields">
@@ -259,11 +264,13 @@ function AddressFields(props: PartProps & { kind: Kind }) {
             value={chosen}
           />
         )}
-        <Field
-          {...GIT_FIELDS.port}
-          {...(kind !== "git" && { placeholder: "80" })}
-          {...bind(props, "port")}
-        />
+        {kind !== "template" && (
+          <Field
+            {...GIT_FIELDS.port}
+            {...(kind !== "git" && { placeholder: "80" })}
+            {...bind(props, "port")}
+          />
+        )}
       </div>
     </Card>
   );

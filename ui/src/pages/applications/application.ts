@@ -3,7 +3,7 @@
 import type { Variable } from "@/api/wire";
 import { ROUTE_LABEL } from "../proxy/labels";
 
-export type Kind = "git" | "compose" | "image";
+export type Kind = "git" | "compose" | "image" | "template";
 
 export interface Application {
   name: string;
@@ -17,6 +17,7 @@ export interface Application {
   reportStatus: string;
   compose: string;
   image: string;
+  template: string;
   /** The folder of an image's container that is kept in a volume. */
   dataPath: string;
   /** Lines of a .env file. */
@@ -30,7 +31,7 @@ export interface Application {
 
 export const BLANK: Application = {
   ...{ name: "", collection: "", git: "", token: "", branch: "", directory: "", files: "" },
-  ...{ compose: "", image: "", dataPath: "", variables: "", secrets: [] },
+  ...{ compose: "", image: "", template: "", dataPath: "", variables: "", secrets: [] },
   ...{ reportStatus: "", host: "", service: "", port: "" },
 };
 

@@ -1,12 +1,13 @@
 // Checks a new application, and opens the dialog that creates it.
 
-import { post } from "@/api/client";
+import { get, post } from "@/api/client";
 import { consent } from "@/api/consent";
-import type { Problem, Review, Variable } from "@/api/wire";
+import type { Problem, Review, TemplateProject, Variable } from "@/api/wire";
 import { openAction } from "@/components/action";
 import { Facts } from "@/components/Card";
 import { Code } from "@/components/Code";
 import { Notice } from "@/components/Notice";
+import { cli, flag } from "@/lib/command";
 import { changedValues, checked } from "@/lib/edits";
 import { capitalize } from "@/lib/format";
 import { servicesByStack } from "@/live/store";
@@ -18,7 +19,7 @@ import { shortCommit } from "../git/status";
 import { checkRoute } from "../proxy/labels";
 import { convert } from "../stacks/check";
 import { newestRevision } from "../stacks/Deploy";
-import { blankDraft, deployCommand, describeMounts } from "../stacks/draft";
+import { blankDraft, deployCommand, describeMounts, MAIN_FILE } from "../stacks/draft";
 import { formatSetCommands } from "../variables/commands";
 import {
   fetchVariables,
@@ -116,9 +117,10 @@ async function prepareCompose(
   kind: Kind,
   application: Application,
   given: Variable[],
+  files: Record<string, string> = {},
 ): Promise<Creation> {
   const { name, collection, host, port, service } = application;
-  const route = host.trim() && checkRoute(host, port || DEFAULT_PORT);
+  const route = kind === "template" ? "" : host.trim() && checkRoute(host, port || DEFAULT_PORT);
   let compose = kind === "image" ? composeImage(application, given, route) : application.compose;
   if (kind === "compose" && route) {
     const services = listServices(compose);
@@ -131,7 +133,7 @@ async function prepareCompose(
   const secrets = given.filter(({ Secret }) => Secret);
   const draft = {
     ...blankDraft(name),
-    ...{ compose, collection, variables: application.variables, isCompose: true },
+    ...{ compose, collection, files, variables: application.variables, isCompose: true },
     secretNames: secrets.map(({ Name }) => Name),
   };
   const found = await convert(draft, true);
@@ -150,6 +152,31 @@ async function prepareCompose(
   };
 }
 
+async function prepareTemplate(application: Application, given: Variable[]): Promise<Creation> {
+  const { template, name } = application;
+  const host = application.host.trim().replace(/^https?:\/\/|\/$/g, "");
+  const query = { name: template, host };
+  const project = await get<TemplateProject>("/templates/v1/project", { query });
+  const { [MAIN_FILE]: compose = "", ...files } = project.Files;
+  const creation = await prepareCompose("template", { ...application, compose }, given, files);
+  const accesses = project.Accesses.map((Message) => ({ File: "", Line: 0, Column: 0, Message }));
+  const fetch = cli("template get", flag("host", host), template, name);
+  return {
+    ...creation,
+    description:
+      "This is a stranger's file, which Swarm has not tested. Many applications make their first visitor the administrator, so open the site at once.",
+    facts: { "Host names": project.Hosts.join(", "), ...creation.facts },
+    warnings: [...accesses, ...(creation.warnings ?? [])],
+    command: [fetch, `cd ${name}`, creation.command].join(" &&\n"),
+  };
+}
+
+function prepare(kind: Kind, application: Application, given: Variable[]): Promise<Creation> {
+  if (kind === "git") return prepareGit(application, given);
+  if (kind === "template") return prepareTemplate(application, given);
+  return prepareCompose(kind, application, given);
+}
+
 /** Throws what is wrong with the form. Nothing is stored before the dialog is confirmed. */
 export async function reviewApplication(
   kind: Kind,
@@ -162,10 +189,7 @@ export async function reviewApplication(
   // Variables outlast a stack, as its volumes do.
   const stored = await fetchVariables(scope);
   const given = await readVariables(application, stored);
-  const creation =
-    kind === "git"
-      ? await prepareGit(application, given)
-      : await prepareCompose(kind, application, given);
+  const creation = await prepare(kind, application, given);
   const { variables, compose, review, warnings = [] } = creation;
   const names = variables.map(({ Name, Secret }) => (Secret ? `${Name} (secret)` : Name));
   const changed = variables.filter(hasValue);

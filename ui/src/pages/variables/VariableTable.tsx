@@ -1,4 +1,4 @@
-import { KeyRound, Pencil, Plus, Variable } from "lucide-preact";
+import { Eye, KeyRound, Pencil, Plus, Variable } from "lucide-preact";
 import { Badge } from "@/components/Badge";
 import { Button } from "@/components/Button";
 import { Empty } from "@/components/Empty";
@@ -6,12 +6,13 @@ import { Loaded } from "@/components/Notice";
 import { Table } from "@/components/Table";
 import { RemoveButton } from "../common";
 import { addSecret, editVariable, removeVariable, setVariables } from "./actions";
+import { showVariable } from "./show";
 import { type Scope, useVariables } from "./variables";
 
 export function VariableTable({ scope, denied }: { scope: Scope; denied: string | undefined }) {
   return (
     <Loaded of={useVariables(scope)}>
-      {({ Variables: rows, LastUsed: used }) => (
+      {({ Variables: rows, LastUsed: used, Generated: generated }) => (
         <Table
           noun={scope.previews ? "variables of previews" : "variables"}
           title={scope.previews ? "Variables of previews" : "Variables"}
@@ -55,9 +56,19 @@ export function VariableTable({ scope, denied }: { scope: Scope; denied: string 
             },
             {
               title: "Actions",
-              width: "80px",
+              width: "112px",
               cell: (row) => (
                 <>
+                  {generated.includes(row.Name) && (
+                    <Button
+                      kind="quiet"
+                      small
+                      icon={Eye}
+                      label={`Show ${row.Name}`}
+                      denied={denied}
+                      onClick={() => showVariable(scope.stack, row.Name)}
+                    />
+                  )}
                   <Button
                     kind="quiet"
                     small
