@@ -92,7 +92,15 @@ def test_login_outlasts_an_update_a_rollback_a_leader_and_a_restore(cluster, tmp
     def swarm(where, *words):
         host = f"--host=unix://{cluster.host(cluster.manager).socket}"
         program = Path(sys.executable).with_name("swarm")
-        command = ["env", "-C", str(where), f"XDG_CACHE_HOME={tmp_path}", str(program), host, *words]
+        command = [
+            "env",
+            "-C",
+            str(where),
+            f"XDG_CACHE_HOME={tmp_path}",
+            str(program),
+            host,
+            *words,
+        ]
         enter = cluster.lab.switch().enter
         done = subprocess.run(enter(command), capture_output=True, text=True, check=False)
         assert done.returncode == 0, done.stdout + done.stderr
@@ -133,7 +141,9 @@ def test_login_outlasts_an_update_a_rollback_a_leader_and_a_restore(cluster, tmp
     shutil.rmtree(cluster.host("m2").state)
     cluster.lab.reboot("m2")
     address = cluster.host("m2").address
-    cluster.swarm("m2", "restore", "--passphrase-file=-", f"--advertise-addr={address}", file, data=phrase)
+    cluster.swarm(
+        "m2", "restore", "--passphrase-file=-", f"--advertise-addr={address}", file, data=phrase
+    )
     cluster.swarm("w1", "rejoin", f"{address}:2377")
     swarm(folder, "restart")
     sign_in("second")
