@@ -51,7 +51,7 @@ def _import_image(cluster, archive, name, trees, *changes):
         for place, path in trees.items():
             tar.add(path, f"./{place}")
     options = (f"--change={change}" for change in changes)
-    cluster.swarm("m1", "import", *options, str(archive), name)
+    cluster.swarm("m1", "image", "import", *options, str(archive), name)
 
 
 @pytest.fixture(scope="module")

@@ -79,7 +79,9 @@ def cluster(tmp_path):
         make_image(archive, ["git"], programs={}, users={"git": 1000}, homes={"data": "git"})
         with tarfile.open(archive, "a") as tar:
             tar.add(conda_program("gitea"), "./usr/bin/gitea")
-        cluster.swarm("w1", "import", "--change=ENV PATH=/usr/bin:/bin", str(archive), "gitea:1")
+        cluster.swarm(
+            "w1", "image", "import", "--change=ENV PATH=/usr/bin:/bin", str(archive), "gitea:1"
+        )
         yield cluster
 
 
