@@ -72,6 +72,7 @@ if TYPE_CHECKING:
     import cli.commands.signin.context_login
     import cli.commands.signin.factors
     import cli.commands.signin.token
+    import cli.commands.stacks.move
     import cli.commands.stacks.revisions
     import cli.commands.stacks.stack
     import cli.commands.volume
@@ -486,6 +487,9 @@ _BASIC_TABLES: dict[str, dict[str, Entry]] = {
         ),
         "history": declare_command(
             cli.commands.stacks.revisions.HISTORY, "List the revisions of a stack"
+        ),
+        "move": declare_command(
+            cli.commands.stacks.move.MOVE, "Hand a stack and its data to another collection"
         ),
         "rollback": declare_command(
             cli.commands.stacks.revisions.ROLLBACK, "Roll a stack back to an earlier revision"

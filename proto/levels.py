@@ -47,6 +47,7 @@ ADDITIONS = frozenset(
         "LeftPath",
         "LeftProject",
         "Listener.is_container",
+        "LocalVolume.moved_from",
         "LogChain",
         "Node.reboot",
         "Node.unreachable",

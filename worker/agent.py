@@ -740,16 +740,20 @@ class Agent:
         except SwarmError as error:
             log.warning("networks_not_followed", version=update.version, reason=error.message)
 
-    def _adopt_volumes(self, message: AssignmentMessage) -> None:
+    def _follow_amendments(self, message: AssignmentMessage) -> None:
         for assignment in (
             message.assignments if isinstance(message, CompleteAssignments) else message.updated
         ):
             machine = self._table.machines.get(assignment.task.id)
             if machine is not None and (machine.has_process or machine.status.running_at):
                 self._runner.adopt_volumes(assignment)
+            if machine is not None and machine.has_process:
+                old, new = (ownership_of(a.spec.task) for a in (machine.assignment, assignment))
+                if old.collection != new.collection:
+                    self._runner.confine(assignment)
 
     def _obey(self, message: AssignmentMessage) -> None:
-        self._adopt_volumes(message)
+        self._follow_amendments(message)
         self._store(message)
         if self._is_shutting_down:
             message = _only_known(message, self._table.machines)

@@ -7,6 +7,7 @@ before each build, and gets the caller's rights of that moment.
 from __future__ import annotations
 
 from aiohttp import web
+from msgspec.structs import replace
 
 from engine.build.link import Authorize, Authorized
 from engine.gate.call import CALL
@@ -42,6 +43,11 @@ def authorized(request: web.Request | None, node: Node | None, asked: Authorize)
         if (view := state_of(request)) is not None:
             for tag in asked.tags:
                 check_name(view, access, tag)
+            # After a move of its stack, the builder still has such a name in the former collection.
+            rows = filter(None, map(view.image_tags.get, map(claimed_name, asked.tags)))
+            own = tuple(row.id for row in rows if row.collection == access.collection)
+            if access.may_replace and not access.is_admin:
+                access = replace(access, granted=own)
     except SwarmError as error:
         if isinstance(error, DeniedError):
             request[CALL].denial = error.message

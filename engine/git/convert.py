@@ -145,7 +145,7 @@ def _list_warnings(source: StackSource) -> list[str]:
     if source.collection == ROOT and source.owns_account:
         warnings.append(
             f"stack {source.id} is in the root collection, so its commits can use and change the "
-            "objects of all collections: deploy it with --collection before it follows git"
+            "objects of all collections: move it with swarm stack move"
         )
     if source.credentials.token and source.spec.url.startswith("http:"):
         warnings.append("the token is sent without encryption: use an https:// address")

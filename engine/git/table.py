@@ -31,11 +31,12 @@ from proto.deployments.gitwire import (
     WireVariable,
     WireVariables,
 )
-from proto.deployments.stacks import check_stack_name
+from proto.deployments.stacks import WireStackMove, check_stack_name
 from proto.late import LateName, call_late
 from proto.objects import GitDeployment, StackSource
 
 if TYPE_CHECKING:
+    import engine.git.moving
     import engine.git.review
     import engine.git.sources
     import engine.git.variables
@@ -128,6 +129,18 @@ ROUTES = (
             "Return the value of a generated variable; the audit log records this.",
             query=_COLLECTION | {"variable": "Its name."},
             response=WireVariable,
+        ),
+    ),
+    Route(
+        *("POST", f"{_STACK}/move", call_late(engine.git.moving.move)),
+        *("stack.deploy", ANY_STACK),
+        place=Place.LEADER,
+        retry=Kind.REPEATABLE,
+        audited_query=("collection", "dryRun"),
+        doc=Doc(
+            "Move a stack to another collection, with its data; this replaces no task.",
+            query={"collection": "Its new collection.", "dryRun": "With 1, change nothing."},
+            response=WireStackMove,
         ),
     ),
     Route(

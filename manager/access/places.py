@@ -15,28 +15,34 @@ from proto.access.collections import (
     ROOT,
     SHARED,
     SYSTEM,
+    ancestors,
     collection_of_node,
+    is_within,
     parent_of,
     parse_collection,
     private_collection,
 )
-from proto.errors import InvalidError, NotFoundError
+from proto.errors import InvalidError, NotFoundError, PreconditionError
 from proto.objects import (
     Account,
     Config,
     ImageTag,
+    LocalVolume,
     Network,
     Node,
     NodeAvailability,
     NodeRole,
     NodeState,
     Object,
+    ReplicatedVolume,
     Secret,
     Service,
+    StackVariables,
     Task,
     ownership_of,
     spec_version_id,
 )
+from proto.parsing.names import NAMESPACE_LABEL
 
 _KINDS: Mapping[str, type[Object]] = {
     "service": Service,
@@ -202,3 +208,58 @@ def collections_of_named(view: View, kind: str, row_id: str, name: str) -> tuple
         rows += view.nodes.find("hostname", name)
     places = (place_of(view, row) for row in rows if row is not None)
     return tuple(sorted({place[1] for place in places if place is not None}))
+
+
+def find_former_collection(view: View, rights: Rights, stack: str) -> str:
+    """Return where a new stack's volumes are, or else its variables; "" if the caller has none.
+
+    Anybody can leave some under any name, so another user's private collection does not count.
+
+    Raises:
+        PreconditionError: several collections have them, and none is the caller's default.
+    """
+    variables = (row for row in view.table(StackVariables) if row.id.split(" ")[1] == stack)
+    for found in (list_volume_collections(view, stack), {row.collection for row in variables}):
+        paths = [
+            path
+            for path in sorted(found)
+            if rights.allows("stack.deploy", path) and collection_exists(view, path)
+            if not is_foreign_private(view, rights, path)
+        ]
+        if rights.default_collection in paths:
+            return rights.default_collection
+        if len(paths) > 1:
+            raise PreconditionError(
+                f"stack {stack} has left data in {' and '.join(paths)}: name one with --collection"
+            )
+        if paths:
+            return paths[0]
+    return ""
+
+
+def list_volume_collections(view: View, stack: str) -> set[str]:
+    """Return the collections of the volumes that a stack's removed services have left."""
+    volumes = view.table(LocalVolume)
+    removed = (
+        name
+        for name in volumes.keys("service")
+        if name.startswith(f"{stack}_") and not view.services.count("name", name)
+    )
+    local = (row for name in removed for row in volumes.find("service", name) if not row.removal)
+    replicated = (
+        row
+        for row in view.table(ReplicatedVolume)
+        if not row.is_removed and row.labels.get(NAMESPACE_LABEL) == stack
+    )
+    # An external volume may be in a collection that the stack never was in.
+    homes = {r.collection for r in local if any(b.collection == r.collection for b in r.bindings)}
+    return homes | {row.collection for row in replicated}
+
+
+def is_foreign_private(view: View, rights: Rights, collection: str) -> bool:
+    """Tell whether a collection is another user's own, on which the caller has no grant."""
+    return any(
+        private_owner(view, path) not in {"", rights.account_id}
+        and not any(is_within(granted, path) for granted in rights.inherited)
+        for path in ancestors(collection)
+    )

@@ -9,8 +9,9 @@ from msgspec.structs import replace
 
 from manager.store import Transaction, View
 from manager.store.backup_sets import get_target
+from manager.store.volumes.moves import find_collection
 from manager.store.volumes.replicated.rows import find_volume, list_kept_names
-from manager.store.volumes.rows import list_templates
+from manager.store.volumes.rows import get_volume, list_templates
 from manager.store.volumes.slots import list_bound_users, list_current_users
 from proto.errors import InvalidError
 from proto.ids import NodeID, new_id
@@ -139,7 +140,8 @@ def record_volume(
     seen = {user.service_id for user in users}
     stopped = [user for user in row.users if user.service_id not in seen]
     users += list_current_users(tx, node.id, facts.name, stopped)
-    row = describe_volume(row, node, facts)
+    collection = find_collection(get_volume(tx, node.id, facts.name), facts.collection)
+    row = describe_volume(row, node, replace(facts, collection=collection))
     if facts.has_slot and tx.feature_level == FEATURE_LEVEL:
         row = replace(row, has_slot=True)
     tx.update(replace(row, users=tuple(users[:USERS_MAX]), containers=containers))

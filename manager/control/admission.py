@@ -18,6 +18,8 @@ from manager.access.places import (
     asked_collection,
     checked_collection,
     collection_of_service,
+    find_former_collection,
+    is_foreign_private,
     place_of,
     private_owner,
     stack_collections,
@@ -26,7 +28,7 @@ from manager.access.rights import Rights
 from manager.store import View
 from manager.store.git_sources import has_previews
 from manager.store.stacks.revisions import forget_removed_stack
-from proto.access.collections import COLLECTION_LABEL, ROOT, ancestors, is_within
+from proto.access.collections import COLLECTION_LABEL, ROOT, ancestors
 from proto.errors import InvariantViolationError, NameConflictError, PreconditionError
 from proto.objects import (
     Collection,
@@ -58,18 +60,18 @@ def collection_of_new(view: View, caller: Caller, kind: str, labels: Mapping[str
     if not asked and len(stack) == 1:
         _refuse_private(view, caller.rights, labels[NAMESPACE_LABEL], stack[0])
         asked = stack[0]
+    elif not asked and not stack and labels.get(NAMESPACE_LABEL):
+        asked = find_former_collection(view, caller.rights, labels[NAMESPACE_LABEL])
     return checked_collection(view, caller.rights, asked, f"{kind}.create")
 
 
 def _refuse_private(view: View, rights: Rights, stack: str, collection: str) -> None:
     """Reject an implicit choice of another user's collection: anybody can take a stack's name."""
-    for path in ancestors(collection):
-        is_foreign = private_owner(view, path) not in {"", rights.account_id}
-        if is_foreign and not any(is_within(granted, path) for granted in rights.inherited):
-            raise PreconditionError(
-                f"stack {quoted(stack)} is in the private collection {collection}, whose owner can "
-                "read its secrets: choose another name, or name a collection with --collection"
-            )
+    if is_foreign_private(view, rights, collection):
+        raise PreconditionError(
+            f"stack {quoted(stack)} is in the private collection {collection}, whose owner can "
+            "read its secrets: choose another name, or name a collection with --collection"
+        )
 
 
 def collection_of_changed(

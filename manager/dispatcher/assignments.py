@@ -24,7 +24,15 @@ from manager.store.volumes.affinity import keeps_volumes
 from manager.store.watch import Change
 from proto.ids import NodeID, ServiceID, TaskID
 from proto.networking.ports import with_allocated_numbers
-from proto.objects import PortConfig, PortMode, Service, ServiceSpec, Task, spec_version_id
+from proto.objects import (
+    PortConfig,
+    PortMode,
+    Service,
+    ServiceSpec,
+    Task,
+    ownership_of,
+    spec_version_id,
+)
 from proto.routing.routes import route_labels
 from proto.services.choices import DRAIN_TIMEOUT, PUBLISH_ADDRESS
 from proto.sessions.assignments import Assignment, AssignmentChanges, CompleteAssignments
@@ -118,9 +126,13 @@ def list_republished_tasks(view: View, changes: Iterable[Change]) -> Iterator[Ta
 
 def _is_amended(old: Service, new: Service) -> bool:
     """Tell whether nodes have to learn of a change that replaces no task."""
-    has_new_mounts = old.spec.task.container.mounts != new.spec.task.container.mounts
-    if has_new_mounts and old.spec_version == new.spec_version:
+    before, after = old.spec.task, new.spec.task
+    if old.spec_version == new.spec_version and (
+        before.container.mounts != after.container.mounts or before.ownership != after.ownership
+    ):
         return True
+    if ownership_of(before).collection != ownership_of(after).collection:
+        return True  # A deployment may have moved the former versions too.
     return _with_present_labels(old.spec, new.spec) is not old.spec
 
 

@@ -55,6 +55,11 @@ def name_branch(stack: str, branch: str) -> str:
     return f"{words.rstrip('-')}-{digest}".lstrip("-")
 
 
+def name_collection(parent: str, stack: str) -> str:
+    """Return the collection of a preview, given that of its parent."""
+    return f"{STACKS_COLLECTION if parent == ROOT else parent}/{stack}"
+
+
 def list_hosts(view: View, source: StackSource) -> tuple[str, ...]:
     """Return the hosts of a stack; the main one is first, and is no wildcard or redirect."""
     routes = [
@@ -161,8 +166,8 @@ def _try_to_create(
 
 def _create(tx: Transaction, parent: StackSource, spec: SourceSpec, rng: random.Random) -> str:
     stack = f"{parent.id}-{name_branch(parent.id, spec.branch)}"
-    above = STACKS_COLLECTION if parent.collection == ROOT else parent.collection
-    collection, description = f"{above}/{stack}", f"Preview of stack {parent.id}"
+    collection = name_collection(parent.collection, stack)
+    description = f"Preview of stack {parent.id}"
     left = tx.collections.get(collection)
     is_foreign = collection_exists(tx, collection) and not (
         left and left.description == description

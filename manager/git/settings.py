@@ -8,13 +8,18 @@ from collections.abc import Callable
 import msgspec
 
 from manager.access.caller import caller_of, rights_in
-from manager.access.places import checked_collection, stack_collections
+from manager.access.places import (
+    checked_collection,
+    find_former_collection,
+    list_volume_collections,
+    stack_collections,
+)
 from manager.access.resolve import rights_of_account
 from manager.control.access.lookup import refuse_full
 from manager.control.admission import check_deployment_place, knows_stack, require_on_stack
 from manager.control.stacks.holders import require_source_rights
 from manager.control.stacks.rollouts import check_on_failure
-from manager.control.stacks.variables import STACKS_COLLECTION, get_variables, store_variables
+from manager.control.stacks.variables import STACKS_COLLECTION, get_variables, move_variables
 from manager.git import accounts, previews, statuses
 from manager.git.deployments import SOURCES_MAX, delete_source, wake
 from manager.git.specs import apply_change, find_ssh_host, list_fingerprints
@@ -77,8 +82,7 @@ def follow(
     require_source_rights(tx, old)
     if _get_requested(tx) not in {"", old.collection}:
         raise PreconditionError(
-            f"stack {stack} is in collection {old.collection}: to move it, unfollow it, and deploy "
-            "it with --collection"
+            f"stack {stack} is in collection {old.collection}: move it with swarm stack move"
         )
     credentials = _change_credentials(old, spec, change, create_key)
     source = _change_account(tx, replace(old, spec=spec, credentials=credentials), change, rng)
@@ -116,35 +120,22 @@ def _create_source(tx: Transaction, stack: str, rng: SecureRandom) -> StackSourc
     rights, present = rights_in(tx), stack_collections(tx, stack)
     if len(present) > 1:
         raise PreconditionError(
-            f"stack {stack} is in several collections: deploy it with --collection first"
+            f"stack {stack} is in several collections: gather it with swarm stack move first"
         )
     asked = present[0] if present else _get_requested(tx)
-    collection = checked_collection(tx, rights, asked, "stack.deploy")
-    if collection == ROOT and not asked and rights.is_admin:
+    place = asked or find_former_collection(tx, rights, stack)
+    collection = checked_collection(tx, rights, place, "stack.deploy")
+    is_free = not asked and ROOT not in list_volume_collections(tx, stack)
+    if collection == ROOT and is_free and rights.is_admin:
         # With a role on the root collection, a commit could use the objects of all teams.
         collection = f"{STACKS_COLLECTION}/{stack}"
         accounts.ensure_collection(tx, collection, f"Stack {stack}")
-        _move_variables(tx, stack, collection)
+        move_variables(tx, stack, ROOT, collection)
     refuse_full(
         list(tx.table(StackSource).find_ids("parent", "")), SOURCES_MAX, "stacks that follow git"
     )
     secret = rng.randbytes(_SECRET_BYTES).hex()
     return tx.create(StackSource(stack, collection=collection, webhook_secret=secret))
-
-
-def _move_variables(tx: Transaction, stack: str, collection: str) -> None:
-    tx.allow_parts()
-    for for_previews in (False, True):
-        old = get_variables(tx, ROOT, stack, for_previews=for_previews)
-        new = get_variables(tx, collection, stack, for_previews=for_previews)
-        moved = old.values.keys() | old.secrets.keys()
-        values = {name: value for name, value in new.values.items() if name not in moved}
-        secrets = {name: value for name, value in new.secrets.items() if name not in moved}
-        new = replace(new, generated=(*(n for n in new.generated if n in secrets), *old.generated))
-        store_variables(tx, replace(old, values={}, secrets={}))
-        store_variables(
-            tx, replace(new, values={**values, **old.values}, secrets={**secrets, **old.secrets})
-        )
 
 
 def _change_credentials(

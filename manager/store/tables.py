@@ -594,6 +594,7 @@ LOCAL_VOLUMES = TableSpec(
         Index("service", lambda row: tuple(sorted({b.service_name for b in row.bindings}))),
         Index("identity", lambda row: () if row.target else (row.volume_created_at,)),
         Index("is_missing", lambda row: (True,) if row.content is VolumeContent.MISSING else ()),
+        Index("moving", lambda row: (row.node_id,) if row.moved_from else ()),
         Index("has_vanished", lambda row: (True,) if row.vanished_at else ()),
     ),
 )

@@ -136,7 +136,12 @@ class Zones:
         self._lock = asyncio.Lock()
 
     def assign(self, container_id: ContainerID, collection: str) -> None:
-        """Note the collection of a container, before `start` or `add` gets it."""
+        """Note the collection of a container, before `start` or `add` gets it.
+
+        A later one takes effect with the next change or check.
+        """
+        if container_id in self._owners and self._collections[container_id] != collection:
+            self._in_force = None
         self._collections[container_id] = collection
 
     async def start(self, gateway: ipaddress.IPv4Interface | None, owners: Iterable[Owner]) -> None:

@@ -26,6 +26,7 @@ class ImageAccess(msgspec.Struct, frozen=True, kw_only=True):
         pushable: the subtrees to whose repositories it may add tags.
         overwritable: those in whose repositories it may also move them.
         actor: who does it, for webhooks.
+        granted: names that the cluster's store lets it set, which outranks a node's copies.
     """
 
     collection: str
@@ -37,6 +38,7 @@ class ImageAccess(msgspec.Struct, frozen=True, kw_only=True):
     pushable: tuple[str, ...] = ()
     overwritable: tuple[str, ...] = ()
     actor: str = ""
+    granted: tuple[str, ...] = ()
 
     @property
     def is_full(self) -> bool:
@@ -70,7 +72,7 @@ class ImageAccess(msgspec.Struct, frozen=True, kw_only=True):
         """Refuse to set a name that the collection `owner` has given to another image."""
         if self.is_admin or (owner == self.collection and self.may_replace):
             return
-        if is_within_any(owner, self.replaceable):
+        if name in self.granted or is_within_any(owner, self.replaceable):
             return
         if not self.reaches(owner):
             raise ConflictError(f"the image name {name} is taken: choose another")

@@ -320,8 +320,8 @@ class Ownership(Stored, frozen=True):
         has_default_nodes: whether the nodes that all users have by default may run them, too.
         has_host_access: whether they may use a volume that reaches into the node.
         api_account: the ID of the service account of their API socket; "" if they have none.
-        kept_volumes: the volumes that the service had when it was moved, each as its name and the
-            collection that it was moved from. Volumes stay where they are, and it may use them.
+        kept_volumes: the volumes that a move of the service or of their stack has left in another
+            collection, each as its name and that collection. It may go on using them.
         is_fenced: whether `has_host_access` comes only from an administrator's change of mounts.
     """
 

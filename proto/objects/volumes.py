@@ -72,6 +72,7 @@ class LocalVolume(Stored, frozen=True):
         vanished_at: when its data was found gone although nobody had removed it; 0 once that is
             back or given up. It outlasts the start of an empty successor.
         arrived_at: when a move or a restore last brought it here.
+        moved_from: the collections in which its node may still have it, after moves of its stack.
     """
 
     id: str
@@ -92,6 +93,7 @@ class LocalVolume(Stored, frozen=True):
     is_awaited: bool = False
     vanished_at: float = 0.0
     arrived_at: float = 0.0
+    moved_from: tuple[str, ...] = ()
 
     @property
     def node_id(self) -> NodeID:

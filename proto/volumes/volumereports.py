@@ -46,6 +46,14 @@ class RemovalReport(msgspec.Struct, frozen=True, array_like=True, gc=False):
     is_replicated: bool = False
 
 
+class VolumeMove(msgspec.Struct, frozen=True, array_like=True, gc=False):
+    """Has a volume put into the collection `target`, if it is still in one of `sources`."""
+
+    name: str
+    sources: tuple[str, ...]
+    target: str
+
+
 class VolumeOrders(msgspec.Struct, frozen=True, kw_only=True):
     """What a node has to know of its cluster in order to remove volumes.
 

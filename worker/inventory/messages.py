@@ -6,18 +6,20 @@ from proto.channel.messages import Message
 from proto.deployments.projects import CopyState
 from proto.volumes.hostpaths import PathReport
 from proto.volumes.trash import TrashEntry
-from proto.volumes.volumereports import RemovalReport, VolumeOrders, VolumeReport
+from proto.volumes.volumereports import RemovalReport, VolumeMove, VolumeOrders, VolumeReport
 
 
 class ReportVolumes(Message, frozen=True):
     """Asks for `VolumeList`: of the volumes with `names` and the anonymous ones, or of all.
 
     The leader's loop adds `orders`, and the node's `digest` as it was when they were computed.
+    The node makes the `moves` first.
     """
 
     names: tuple[str, ...] | None = None
     orders: VolumeOrders | None = None
     digest: str = ""
+    moves: tuple[VolumeMove, ...] = ()
 
 
 class VolumeList(Message, frozen=True):

@@ -19,7 +19,13 @@ from proto.errors import RuntimeFailedError, SwarmError, UnavailableError, reaso
 from proto.ids import TaskID
 from proto.volumes.copies import find_family
 from proto.volumes.trash import create_gone_error
-from proto.volumes.volumereports import NODE_VOLUMES_MAX, RemovalReport, VolumeOrders, VolumeReport
+from proto.volumes.volumereports import (
+    NODE_VOLUMES_MAX,
+    RemovalReport,
+    VolumeMove,
+    VolumeOrders,
+    VolumeReport,
+)
 from worker.diskspace import is_disk_short
 from worker.inventory import copies
 from worker.inventory.messages import (
@@ -113,6 +119,8 @@ class VolumeInventory:
                 await channel.send(await self.carry_out(question))
                 return
             try:
+                if question.moves:
+                    await jobthread.begin(partial(self._move_volumes, question.moves))
                 if question.orders is not None:
                     await jobthread.begin(partial(store_orders, self._volumes, question.orders))
                     self._take_orders(question.orders, question.digest)
@@ -122,6 +130,17 @@ class VolumeInventory:
                 await channel.send(Failed(reason_of(error)))
         except UnavailableError as error:
             log.info("volumes_not_reported", error=error.message)
+
+    def _move_volumes(self, moves: Iterable[VolumeMove]) -> None:
+        """The leader repeats a move that has failed, since the report shows the old collection."""
+        names = set(self._volumes.list_names())
+        for move in (move for move in moves if move.name in names):
+            try:
+                volume = self._volumes.inspect(move.name)
+                if volume.collection in move.sources and not volume.replica_id:
+                    self._volumes.move(volume, move.target)
+            except SwarmError as error:
+                log.warning("volume_not_moved", volume=move.name, error=error.message)
 
     async def _remove_spare_copies(self, orders: VolumeOrders) -> None:
         names = set(await jobthread.begin(self._volumes.list_names))

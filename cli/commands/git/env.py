@@ -27,8 +27,9 @@ def _call(console: Console, flags: Flags, stack: str, change: object = None) -> 
 
 
 def _change(console: Console, flags: Flags, stack: str, change: object) -> None:
-    _call(console, flags, stack, change)
-    console.warn("The change takes effect at the next deployment.")
+    collection = _call(console, flags, stack, change)["Collection"]
+    where = "" if collection in {"", "/"} else f", in collection {collection}"
+    console.warn(f"The change takes effect at the next deployment{where}.")
 
 
 def _read_secret(names: list[str]) -> dict[str, str]:

@@ -11,10 +11,12 @@ from cli.build.options import BuildOptions, BuiltImage, Secret, is_remote
 from cli.build.reporter import Reporter
 from cli.commands.stacks import platforms as stack_platforms
 from cli.commands.stacks.inputs import Inputs
+from cli.commands.stacks.objects import stack_path
 from cli.connection.transport import filters
 from cli.errors import CommandError
 from cli.parsing.flags import Flags
 from cli.program import Console
+from proto.access.collections import ROOT
 from proto.errors import SwarmError
 from proto.images.references import with_tag
 from proto.parsing.names import NAMESPACE_LABEL
@@ -74,10 +76,12 @@ def build_images(
 
 
 def _collection_of(console: Console, stack: str) -> str:
-    """Return the collection of a deployed stack, so that its images stay there; "" for none."""
+    """Return the collection that a stack has or gets, for its images; "" for the default."""
     query = {"filters": filters({"label": [f"{NAMESPACE_LABEL}={stack}"]})}
     services = console.engine.get("/services", query) if stack else ()
     found = {service.get("Collection", "") for service in services}
+    if stack and not found:
+        found = {console.engine.get(stack_path(stack, "variables"))["Collection"]} - {ROOT}
     return found.pop() if len(found) == 1 else ""
 
 

@@ -11,9 +11,17 @@ from manager.controllers.volumes.inventory import update_volumes
 from manager.store import View
 from manager.store.volumes import rows
 from manager.store.volumes.anonymous import list_own
+from manager.store.volumes.moves import list_moves
 from manager.store.volumes.replicated.rows import find_volume, list_kept_names
 from proto.ids import NodeID, ServiceID
-from proto.objects import ReplicatedMode, Service, ServiceSpec, VolumeContent, is_global
+from proto.objects import (
+    LocalVolume,
+    ReplicatedMode,
+    Service,
+    ServiceSpec,
+    VolumeContent,
+    is_global,
+)
 from proto.states import TaskState
 
 ASKED_NODES_MAX = 64
@@ -60,6 +68,14 @@ async def refresh_names(
         nodes = filter(None, map(view.nodes.get, sorted(asked)[:ASKED_NODES_MAX]))
         links = volume_backend_of(request).volume_links
         await update_volumes(links, nodes, names)
+
+
+async def finish_moves(request: web.Request, view: View) -> None:
+    """Have the nodes that are up move their volumes now. The leader's loop sees to the others."""
+    moving = sorted(view.table(LocalVolume).keys("moving"))
+    if names := {move.name for node_id in moving for move in list_moves(view, node_id)}:
+        links = volume_backend_of(request).volume_links
+        await update_volumes(links, filter(None, map(view.nodes.get, moving)), names)
 
 
 def _list_new_names(view: View, spec: ServiceSpec) -> set[str]:

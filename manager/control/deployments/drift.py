@@ -13,6 +13,7 @@ from manager.store.stacks.revisions import revisions_of
 from manager.store.stacks.state import (
     StackState,
     decode_state,
+    drop_kept_volumes,
     with_network_names,
 )
 from manager.store.tasks.completion import (
@@ -120,7 +121,7 @@ def history_of(view: View, stack: str) -> list[StackRevision]:
 
 def has_same_tasks(old: ServiceSpec, new: ServiceSpec) -> bool:
     """Tell whether the templates of two specs differ by a restart at most."""
-    old, new = unpin(old), unpin(new)
+    old, new = (drop_kept_volumes(unpin(spec)) for spec in (old, new))
     if any(m.volume_labels for spec in (old, new) for m in spec.task.container.mounts):
         from manager.store.volumes.anonymous import strip_names  # noqa: PLC0415 -- only then
         from manager.store.volumes.unwritten import mark_all_written  # noqa: PLC0415 -- only then

@@ -34,6 +34,7 @@ from proto.levels import FEATURE_LEVEL
 from proto.objects import (
     PREDEFINED_NETWORKS,
     Config,
+    LocalVolume,
     Network,
     Ownership,
     RegistryAuth,
@@ -154,9 +155,19 @@ def _owned(
         api_account=_account_of(view, rights, spec.task),
         kept_volumes=()
         if former is None
-        else _kept_volumes(rights, spec.task, former.task, collection),
+        else _kept_volumes(view, rights, spec.task, former, collection),
     )
     return with_ownership(spec, None if ownership == _UNRESTRICTED else ownership)
+
+
+def check_moved_spec(view: View, spec: ServiceSpec, former: ServiceSpec) -> None:
+    """Deny the move of a service that the caller could not remove, and create where it goes."""
+    rights, old, new = rights_in(view), ownership_of(former.task), ownership_of(spec.task)
+    if not rights.is_admin and old.collection != new.collection:
+        rights.require("service.remove", old.collection, f"service {quoted(spec.name)}")
+        rights.require("service.create", new.collection)
+        _by_user(view, rights, spec, new.collection)
+        _check_backup_commands(rights, spec, former, new.collection)
 
 
 def _check_backup_commands(
@@ -324,11 +335,15 @@ def _by_administrator(
 
 
 def _kept_volumes(
-    rights: Rights, task: TaskSpec, former: TaskSpec, collection: str
+    view: View, rights: Rights, task: TaskSpec, former: ServiceSpec, collection: str
 ) -> tuple[tuple[str, str], ...]:
     """Let a service that is or was moved go on using the volumes that it still mounts."""
-    before = ownership_of(former)
-    mounted = volume_names(task) & volume_names(former)
+    before = ownership_of(former.task)
+    sources = volume_names(task) & volume_names(former.task)
+    mounted = {name for name in sources if "{{" not in name}
+    for row in view.table(LocalVolume).find("service", former.name) if sources - mounted else ():
+        if any(b.service_name == former.name and b.template in sources for b in row.bindings):
+            mounted.add(row.name)
     kept = set(before.kept_volumes)
     if collection != before.collection and rights.allows("volume.use", before.collection):
         kept |= {(name, before.collection) for name in mounted}

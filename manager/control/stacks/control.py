@@ -9,6 +9,8 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from msgspec.structs import replace
 
+from manager.access.caller import caller_of
+from manager.access.places import find_former_collection, stack_collections
 from manager.control.admission import (
     check_deployment_place,
     finish_admission,
@@ -45,6 +47,7 @@ from manager.store.git_sources import cancel_deployment, get_source, list_all_de
 from manager.store.stacks.revisions import has_objects, revisions_of
 from manager.store.stacks.state import StackState, decode_state, state_of
 from manager.store.volumes.replicated.rows import list_stack_volumes, list_users
+from proto.access.collections import parse_collection
 from proto.deployments.projects import WireStoredProject
 from proto.errors import InvalidError, PreconditionError
 from proto.ids import NodeID, ServiceID
@@ -242,15 +245,16 @@ class StackControl:
                 return earlier
             target = Transaction(view, tx.now) if is_dry_run else tx
             require_on_stack(view, stack, action)
-            if action == "stack.deploy":
-                check_deployment_place(view, stack)
+            notes = _place_stack(target, stack, review) if action == "stack.deploy" else []
+            if target.change_count:
+                view = View(view.version, target.tables, view.caller)
             deployment, named = deployment_in(target), origin
             if steps is not None:
                 named = origin._replace(description=steps.admit(target, deployment))
                 client = Client.AUTOMATIC_ROLLBACK if deployment.restores else Client.COMMIT
                 consent = deployment.consent._replace(client=client)
                 deployment = replace(deployment, consent=consent)
-            notes = _restore_volumes(target, deployment) if restores_volumes else []
+            notes += _restore_volumes(target, deployment) if restores_volumes else []
             outcome = _deploy(
                 target,
                 view,
@@ -283,6 +287,33 @@ class StackControl:
             return outcome
 
         return await self._store.update(change)
+
+
+def _place_stack(tx: Transaction, stack: str, review: Review | None) -> list[str]:
+    """Move a stack whose deployment names another collection; say where a new one goes unasked."""
+    check_deployment_place(tx, stack)
+    caller, present = caller_of(tx), stack_collections(tx, stack)
+    if caller is None:
+        return []
+    if not caller.requested:
+        former = "" if present else find_former_collection(tx, caller.rights, stack)
+        note = f"stack {stack} goes to collection {former}, which has its volumes or variables"
+        return [] if former in {"", caller.rights.default_collection} else [note]
+    target = parse_collection(caller.requested)
+    if set(present) <= {target}:
+        return []
+    if (source := get_source(tx, stack)) is not None and source.collection != target:
+        raise PreconditionError(
+            f"stack {stack} follows git in collection {source.collection}: move it with swarm "
+            "stack move"
+        )
+    from manager.control.stacks.moving import people  # noqa: PLC0415 -- only then
+    from manager.control.stacks.moving.stack import move_stack  # noqa: PLC0415 -- only then
+
+    report = people.describe_move(tx.to_view(), tx, move_stack(tx, stack, target, review))
+    moved = f" with {', '.join(report.moved)}" if report.moved else ""
+    gains = ", ".join(report.gains) or "nobody"
+    return [f"stack {stack} moves to {target}{moved}; access goes to {gains}", *report.warnings]
 
 
 def _deploy(

@@ -12,7 +12,7 @@ from typing import NamedTuple
 import msgspec
 
 from manager.access.caller import caller_of, rights_in
-from manager.access.places import checked_collection, stack_collections
+from manager.access.places import checked_collection, find_former_collection, stack_collections
 from manager.access.values import HIDDEN, reads_collection
 from manager.control.admission import (
     check_deployment_place,
@@ -28,7 +28,7 @@ from manager.store.stacks.revisions import revisions_of
 from proto.access.collections import ROOT, parse_collection
 from proto.deployments.generated import generate_value
 from proto.deployments.gitwire import VariablesChange, WireVariable
-from proto.errors import InvalidError, NotFoundError, ResourceExhaustedError
+from proto.errors import InvalidError, NotFoundError, PreconditionError, ResourceExhaustedError
 from proto.levels import FEATURE_LEVEL
 from proto.objects import StackVariables, variables_id
 from proto.services.consequences import Consent, Harm
@@ -74,9 +74,14 @@ def get_variables(
 def find_collection(view: View, stack: str) -> str:
     """Return the collection whose variables the caller's deployment gets; "" if it has none."""
     caller, rows = caller_of(view), view.table(StackVariables)
+    rights, places = rights_in(view), stack_collections(view, stack)
     if caller is not None and caller.requested:
-        return parse_collection(caller.requested)
-    places = stack_collections(view, stack) or (rights_in(view).default_collection,)
+        # A deployment into another collection takes the stack's variables along.
+        requested = parse_collection(caller.requested)
+        is_moving = len(places) == 1 and variables_id(requested, stack) not in rows
+        return places[0] if is_moving and knows_stack(view, stack) else requested
+    if not places:
+        return find_former_collection(view, rights, stack) or rights.default_collection
     if places == (ROOT,):  # The stack may have followed git before.
         places = (ROOT, f"{STACKS_COLLECTION}/{stack}")
     return next((path for path in places if variables_id(path, stack) in rows), places[0])
@@ -242,6 +247,42 @@ def store_variables(tx: Transaction, row: StackVariables) -> None:
         raise ResourceExhaustedError(f"{STACKS_MAX} stacks have variables, which is the limit")
     else:
         tx.create(row)
+
+
+def move_variables(tx: Transaction, stack: str, source: str, target: str) -> bool:
+    """Add a stack's variables in one collection to those in another; tell whether it had any.
+
+    Raises:
+        SwarmError: the caller may not use them, or the target has other values for them.
+    """
+    has_moved = False
+    for for_previews in (False, True):
+        old = get_variables(tx, source, stack, for_previews=for_previews)
+        new = get_variables(tx, target, stack, for_previews=for_previews)
+        if not old.version:
+            continue
+        rights_in(tx).require("secret.use" if old.secrets else "stack.deploy", source)
+        for name in sorted({*old.values, *old.secrets} & {*new.values, *new.secrets}):
+            if any(a.get(name) != b.get(name) for a, b in _pair_kinds(old, new)):
+                raise PreconditionError(
+                    f"stack {stack} has the variable {name} in both {source} and {target}: remove "
+                    "one with swarm stack env rm --collection"
+                )
+        tx.allow_parts()
+        tx.delete(StackVariables, old.id)
+        values, secrets = ({**a, **b} for a, b in _pair_kinds(old, new))
+        generated = tuple(dict.fromkeys((*new.generated, *old.generated)))
+        accepted = tuple(sorted({*new.accepted, *old.accepted}))
+        new = replace(new, values=values, secrets=secrets, generated=generated, accepted=accepted)
+        store_variables(tx, new)
+        has_moved = True
+    return has_moved
+
+
+def _pair_kinds(
+    old: StackVariables, new: StackVariables
+) -> tuple[tuple[Mapping[str, str], Mapping[str, str]], ...]:
+    return (old.values, new.values), (old.secrets, new.secrets)
 
 
 def take_consent(tx: Transaction, deployment: Deployment) -> Consent:

@@ -10,6 +10,7 @@ import msgspec
 import structlog
 
 from manager.store import Store, Transaction, View
+from manager.store.volumes.moves import list_moves
 from manager.store.volumes.reports import store_absence, store_report
 from manager.store.volumes.trash import forget_trashed, is_valid_removal, store_trashed
 from proto.channel.messages import Failed
@@ -87,7 +88,8 @@ async def _update_node(
     async with links.connect(node.id) as own:
         channel = Channel(own, _DECODER, f"node {node.name}")
         asked = None if names is None else tuple(sorted(names))
-        await channel.send(ReportVolumes(asked, orders, node.description.volumes_digest))
+        digest = node.description.volumes_digest
+        await channel.send(ReportVolumes(asked, orders, digest, list_moves(view, node.id)))
         while isinstance(part := await channel.receive(), VolumeList) and part.volumes:
             if (count := count + len(part.volumes)) > NODE_VOLUMES_MAX:
                 raise UnavailableError(f"node {node.name} has reported too many volumes")

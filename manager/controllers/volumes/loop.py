@@ -11,6 +11,7 @@ from manager.reconciler.schedule import DONE, IDLE, RETRY, Result
 from manager.store import Store, View
 from manager.store.git_sources import find_preview_in
 from manager.store.volumes.missing import list_unmarked, mark_awaited
+from manager.store.volumes.moves import list_moves
 from manager.store.volumes.reports import forget_orphan
 from manager.store.volumes.rows import list_volume_users
 from manager.store.volumes.trash import forget_trashed, get_trash_seconds
@@ -36,14 +37,17 @@ async def keep_inventory(context: Context) -> None:
         if not await update_volumes(links, [node], None, _NODE_SECONDS_MAX, orders):
             return RETRY
         await _mark_awaited(store)
-        return _PAUSE_SECONDS if _has_newer_rows(store.view(), node_id, asked_at) else IDLE
+        if _has_newer_rows(store.view(), node_id, asked_at):
+            return _PAUSE_SECONDS
+        return RETRY if list_moves(store.view(), node_id) else IDLE
 
     async def reconcile() -> Result:
         view = store.view()
         previews, versions = _list_previews(view), dict[NodeID, object]()
         for node in filter(can_report, view.nodes):
             if any(summary := _summarize(view, node)):
-                versions[node.id] = summary, _compute_orders(view, node, previews)
+                orders = _compute_orders(view, node, previews)
+                versions[node.id] = summary, orders, list_moves(view, node.id)
                 await asyncio.sleep(0)
         nodes.set_keys(versions)
         await _mark_awaited(store)

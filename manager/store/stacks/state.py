@@ -11,7 +11,16 @@ import msgspec
 from manager.store import View
 from manager.store.tasks.spec_versions import file_versions_of
 from proto.images.imagestore import stored_digest
-from proto.objects import Config, NetworkSpec, Secret, ServiceSpec, file_version_id
+from proto.objects import (
+    Config,
+    NetworkSpec,
+    Ownership,
+    Secret,
+    ServiceSpec,
+    file_version_id,
+    ownership_of,
+    with_ownership,
+)
 from proto.objects.spec import Stored
 from proto.services.dependencies import ENDS_ON_EXIT, runs_once
 
@@ -107,13 +116,19 @@ def _essence(member: Member | None) -> object:
     if isinstance(member, Secret | Config):
         return member.id, member.spec, member.content
     if isinstance(member, ServiceSpec):
-        task = member.task
+        task = drop_kept_volumes(member).task
         if (
             runs_once(member.labels) or ENDS_ON_EXIT in member.labels
         ):  # Another run is no new revision.
             task = msgspec.structs.replace(task, force_update=0)
         return msgspec.structs.replace(member, left_out=None, task=task)
     return member
+
+
+def drop_kept_volumes(spec: ServiceSpec) -> ServiceSpec:
+    """Return a spec without the access that the leader gives and takes while volumes move."""
+    ownership = msgspec.structs.replace(ownership_of(spec.task), kept_volumes=())
+    return with_ownership(spec, None if ownership == Ownership() else ownership)
 
 
 def encode_state(state: StackState) -> bytes:

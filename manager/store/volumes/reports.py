@@ -11,6 +11,7 @@ from manager.store.tables import View
 from manager.store.transaction import Transaction
 from manager.store.volumes import missing, rows
 from manager.store.volumes.bindings import put_volume
+from manager.store.volumes.moves import end_move, take_back
 from manager.store.volumes.specs.anonymous_data import adopt_volumes
 from manager.store.volumes.trash import is_trashed
 from manager.store.volumes.unconfirmed import follow_moves
@@ -39,7 +40,8 @@ def store_report(
     row = rows.get_volume(tx, node_id, report.name)
     is_outdated = row.version > asked_at
     if row.is_unconfirmed:
-        row, is_outdated = tx.update(replace(row, is_unconfirmed=False)), False
+        row = replace(take_back(tx, row, report), is_unconfirmed=False)
+        row, is_outdated = tx.update(row), False
     if node_id not in tx.nodes or not _is_valid(report):
         return
     if not row.version and not is_wanted and len(tx.table(LocalVolume)) >= VOLUMES_MAX:
@@ -52,10 +54,14 @@ def store_report(
         # Another volume has the name now, and only the services that are on this node get it.
         kept = tuple(b for b in row.bindings if rows.find_user(tx, row, b))
         row = replace(row, bindings=kept, origin="", used_at=0.0, arrived_at=0.0)
+    before, is_behind = row, report.collection in set(row.moved_from) - {row.collection}
+    # A report from before a move says nothing about it.
+    is_moving = is_behind or (row.moved_from and is_outdated)
     row = replace(
         row,
         volume_created_at=report.created_at,
-        collection=report.collection,
+        collection=row.collection if is_moving else report.collection,
+        moved_from=row.moved_from if is_moving else (),
         plugin=printable(report.plugin, _TEXT_CHARACTERS_MAX),
         content=report.content,
         target=printable(report.target, _TEXT_CHARACTERS_MAX),
@@ -67,6 +73,7 @@ def store_report(
     elif not rows.list_volume_users(tx, row):
         row = replace(row, used_at=max(row.used_at, min(report.changed_at, tx.now)))
     put_volume(tx, row)
+    end_move(tx, before)
     if not row.version:
         follow_moves(tx, row.name)
     _adopt_anonymous(tx, row)
@@ -105,6 +112,7 @@ def store_absence(
     row = tx.table(LocalVolume).get(row_id)
     if row is None or (row.version > asked_at and not row.is_unconfirmed):
         return
+    before, row = row, replace(row, moved_from=())
     had_data = row.content is VolumeContent.DATA
     row = _mark_missing(row, removals)
     has_vanished = row.removal is None
@@ -120,6 +128,7 @@ def store_absence(
         follow_moves(tx, row.name)
     else:
         tx.delete(LocalVolume, row.id)
+    end_move(tx, before)
 
 
 def _mark_missing(row: LocalVolume, removals: Sequence[RemovalReport]) -> LocalVolume:

@@ -98,10 +98,12 @@ async def test_a_colleagues_rollback_leaves_unchanged_services_alone(world):
 
 
 async def test_a_moved_stack_keeps_the_use_of_its_volumes(world):
-    """Also after a colleague's update, which gets no other volume of the old collection."""
+    """Until their node has moved them, and a colleague gets no other one of the old collection."""
     data, other = (Mount(source=name, target=f"/{name}") for name in ("app_data", "diary"))
     private = "/Shared/Private/alice"
     await deploy(world, "alice", deployment(mounts=(data,)), private)
+    row = LocalVolume(id="w1/app_data", name="app_data", collection=private)
+    await world.store.update(lambda tx: tx.create(row))
     await deploy(world, "alice", deployment(mounts=(data,)), SHOP)
     await world.grant("bob", "restricted-control", SHOP)
     await deploy(world, "bob", deployment(mounts=(data, other), image="web:2"))

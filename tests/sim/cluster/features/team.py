@@ -12,7 +12,7 @@ from tests.sim.cluster.oracles.stability import is_stopped, is_usable
 from tests.support.mockregistry import layer
 
 _USERS = ("carol", "dave")
-_PATH = "/Shared/team"
+_PATH, _OTHER = "/Shared/team", "/Shared/other"
 _IMAGE = "team:1"
 _EVICTION_SECONDS = 5.0
 
@@ -44,7 +44,7 @@ def _compose(version, rng):
 
 
 class Team(Feature):
-    """`team HOST USER deploys VERSION` and `team HOST USER rolls-back`."""
+    """`team HOST USER deploys VERSION`, `rolls-back` or `moves`. A deployment moves it back."""
 
     rare_states = ("a colleague rolls back", "a team's task leaves a manager")
 
@@ -52,7 +52,7 @@ class Team(Feature):
     def draw_lines(rng, managers, _hosts):
         while True:
             for _ in range(3):
-                verb = rng.choice((f"deploys {rng.randint(0, 2)}",) * 2 + ("rolls-back",))
+                verb = rng.choice((f"deploys {rng.randint(0, 2)}",) * 2 + ("rolls-back", "moves"))
                 yield f"team {rng.choice(managers)} {rng.choice(_USERS)} {verb}"
             if len(managers) > 1:
                 host, other = rng.sample(managers, 2)
@@ -75,10 +75,12 @@ class Team(Feature):
         self._folder.mkdir()
         (self._folder / "key").write_text("sesame")
         cluster.require("n1", f"collection create {_PATH}")
+        cluster.require("n1", f"collection create {_OTHER}")
         for user in _USERS:
             for line in (
                 f"user create {user}",
                 f"grant create --subject {user} --role restricted-control --collection {_PATH}",
+                f"grant create --subject {user} --role restricted-control --collection {_OTHER}",
                 f"client create {user} --user {user} -o {self._folder / user}",
             ):
                 cluster.require("n1", line)
@@ -103,11 +105,12 @@ class Team(Feature):
         host, faults = cluster.hosts[name], len(cluster.faults)
         is_exact = version and cluster.is_calm() and host.store and self._has_credentials
         line = self._write_command(*version) if version else "stack rollback -d team"
+        line = f"stack move --yes team {_OTHER}" if verb == "moves" else line
         outcome = run_command(cluster.loop, host, line, self._folder / user)
         cluster.note(f"exit {outcome.code}", errors=outcome.errors.strip())
         if outcome.code and is_exact and faults == len(cluster.faults):
             cluster.violate(f"a valid command failed: {user} {verb}: {outcome.errors}")
-        if not outcome.code:
+        if not outcome.code and verb != "moves":
             if not version and user != self._author:
                 cluster.reach("a colleague rolls back")
             self._author = user

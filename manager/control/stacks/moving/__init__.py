@@ -1,0 +1,1 @@
+"""Hands a stack to another collection."""
