@@ -204,12 +204,13 @@ def test_service_follows_a_tag_of_an_outside_registry(cluster, tmp_path):
 
 
 def test_an_administrator_reads_the_variables_of_a_named_collection(cluster):
-    """The stack does not exist yet, so only `--collection` says where they are."""
+    """The stack does not exist yet, so `--collection` says where they are, and then they do."""
     cluster.swarm("m1", "collection", "create", "/Shared/later")
     where = ("--collection", "/Shared/later", "later")
     cluster.stack("env", "set", *where, "TITLE=Later")
     assert "Later" in cluster.stack("env", "ls", *where)
-    assert "Later" not in cluster.stack("env", "ls", "later")
+    assert "Later" in cluster.stack("env", "ls", "later")
+    assert "Later" not in cluster.stack("env", "ls", "--collection", "/", "later")
     compose = {"Compose": "services: {web: {image: 'web:1', hostname: '${TITLE:?}'}}"}
     url = "/stacks/v1/later/convert?collection=/Shared/later"
     assert cluster.api("m1", "POST", url, compose)["Problems"] == []
