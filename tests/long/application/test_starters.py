@@ -63,7 +63,9 @@ def lab(tmp_path_factory):
             (root / name / path).parent.mkdir(parents=True, exist_ok=True)
             (root / name / path).write_text(text if isinstance(text, str) else json.dumps(text))
         if "package.json" in files:
-            subprocess.run(["npm", "install", f"--cache={root}/npm"], cwd=root / name, check=True)
+            # With addresses in the lock file, the cache alone has all that `npm ci` needs.
+            options = (f"--cache={root}/npm", "--omit-lockfile-registry-resolved=false")
+            subprocess.run(["npm", "install", *options], cwd=root / name, check=True)
     download = (
         "download",
         "-q",
