@@ -4,8 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from msgspec.structs import replace
+
 from manager.store.tables import View
-from proto.ids import ServiceID
+from manager.store.transaction import Transaction
+from proto.ids import NodeID, ServiceID
 from proto.objects import (
     BackupJob,
     DatabaseUpgrade,
@@ -16,6 +19,9 @@ from proto.objects import (
 )
 from proto.parsing.names import NAMESPACE_LABEL
 from proto.services.waits import Awaited, Blocks, Wait, make_wait
+
+CLOCK_SECONDS = 60
+"""By how much the clocks of a node and of the leader may differ."""
 
 
 def is_helper(view: View, service_id: str) -> bool:
@@ -37,6 +43,17 @@ def find_last_upgrade(view: View, service_id: str) -> DatabaseUpgrade | None:
     return max(done, key=lambda row: (row.ended_at, row.id), default=None)
 
 
+def reopen_upgrade(tx: Transaction, name: str, node_id: NodeID, moment: float) -> None:
+    """Have a node check a volume's copy of a moment, if that may be from before an upgrade."""
+    for row in list(tx.table(DatabaseUpgrade)):
+        is_recent = row.volume == name and row.ended_at >= moment - CLOCK_SECONDS
+        service = tx.services.get(row.service_id) if is_recent else None
+        is_idle = service and not find_open_upgrade(tx, service.id)
+        if service and is_idle and row == find_last_upgrade(tx, service.id):
+            changes = {"node_id": node_id, "image": service.spec.task.container.image}
+            tx.update(replace(row, phase=UpgradePhase.SWITCHING, is_tidy=False, **changes))
+
+
 def has_outgrown_previous(view: View, service: Service) -> bool:
     """Tell whether the previous spec of a service cannot read its data any more."""
     row, previous = find_last_upgrade(view, service.id), service.previous_spec
@@ -49,7 +66,9 @@ def await_change(database: Service, row: DatabaseUpgrade | PasswordChange, block
     if isinstance(row, DatabaseUpgrade):
         detail = "the former data" if row.is_return else "the upgrade of the data"
     awaited = Awaited("service", database.id, database.spec.name)
-    return make_wait(WaitKind.DATABASE, blocks, awaited, detail=detail)
+    wait = make_wait(WaitKind.DATABASE, blocks, awaited, detail=detail)
+    delay = row.delay if isinstance(row, DatabaseUpgrade) else ""
+    return replace(wait, reason=f"{wait.reason}: {delay}") if delay else wait
 
 
 def list_changing(view: View, service: Service) -> Iterator[DatabaseUpgrade | PasswordChange]:

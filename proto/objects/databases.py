@@ -34,6 +34,7 @@ class DatabaseUpgrade(Stored, frozen=True):
         snapshot: has that content for a replicated volume, until its restore has begun.
         is_tidy: whether the node has removed the temporary volumes.
         digest: of the service's password before the upgrade, as in `PasswordChange`.
+        delay: what keeps it from going on, such as the pull of an image.
     """
 
     id: str
@@ -57,6 +58,7 @@ class DatabaseUpgrade(Stored, frozen=True):
     is_tidy: bool = False
     ended_at: float = 0.0
     digest: str = ""
+    delay: str = ""
 
     @property
     def is_open(self) -> bool:

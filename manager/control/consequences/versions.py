@@ -20,6 +20,7 @@ from manager.control.consequences.mounts import has_data
 from manager.store import Transaction, View
 from manager.store import database_changes as upgrades
 from manager.store import database_passwords as passwords
+from manager.store.database_changes import CLOCK_SECONDS
 from manager.store.volumes import anonymous, rows
 from manager.store.volumes.replicated.rows import find_mounted, find_volume
 from proto.databases.detection import is_database_mount
@@ -27,7 +28,9 @@ from proto.databases.versions import (
     POSTGRES,
     Version,
     find_data_mount,
+    is_inside,
     name_mount_path,
+    read_variable,
     read_version,
 )
 from proto.errors import ConflictError, PreconditionError
@@ -49,8 +52,6 @@ from proto.volumes.replication import snapshots
 from scheduler import volumes_on_nodes
 
 _NAME_CHARACTERS_MAX = 200
-_CLOCK_SECONDS = 60
-"""By how much the clocks of a node and of the leader may differ."""
 
 
 class VersionPlan(NamedTuple):
@@ -136,13 +137,8 @@ def _plan_upgrade(
     opening = f"{has.describe() if has else 'a new major version'} cannot read the data of "
     opening += had.describe() if had else "the present one"
     place = _find_place(case, mount)
-    if has and (getattr(find_data_mount(case.container), "source", "") != mount.source):
-        name = f'the volume with `name: "{mount.source}"`' if anonymous.get_origin(mount) else "it"
-        text = (
-            f"{has.describe()} would not use {mount.source}, which has the data: mount {name} at "
-            f"{name_mount_path(has.numbers[0])}"
-        )
-        return VersionPlan(case.state(Harm.LEAVE_DATA, Grade.PROHIBITION, text))
+    if has and (plan := _plan_other_path(case, mount, has, Harm.UPGRADE_DATABASE)):
+        return plan
     if place is None:
         text = (
             f"{opening}, and Swarm upgrades only a whole local or replicated volume of one "
@@ -161,6 +157,29 @@ def _plan_upgrade(
     row = DatabaseUpgrade(id="", node_id=place[0], volume=place[1])
     begin = partial(_begin, case=case, row=row)
     return VersionPlan(case.state(Harm.UPGRADE_DATABASE, Grade.QUESTION, text), begin)
+
+
+def _plan_other_path(case: _Case, mount: Mount, has: Version, harm: Harm) -> VersionPlan | None:
+    """Plan for a version that would start empty, unless it finds the volume that has the data.
+
+    Raises:
+        PreconditionError: it has no other volume either, so its author has only missed the path.
+    """
+    path, new = name_mount_path(has.numbers[0]), find_data_mount(case.container)
+    has_own_path = bool(read_variable(case.container.env, "PGDATA"))
+    if new and not (has_own_path or is_inside(new.target, path)):
+        new = None  # The image's own volume would hide it.
+    if new and new.source == mount.source:
+        return None
+    name = f'the volume with `name: "{mount.source}"`' if anonymous.get_origin(mount) else "it"
+    text = (
+        f"{has.describe()} would not use {mount.source}, which has the data: mount {name} at "
+        f"{path}, and accept {harm}"
+    )
+    consequence = case.state(Harm.LEAVE_DATA, Grade.PROHIBITION, text)
+    if new is None or anonymous.is_added(new):
+        raise PreconditionError(consequence.message)
+    return VersionPlan(consequence)
 
 
 def _find_place(case: _Case, mount: Mount) -> tuple[NodeID, str] | None:
@@ -211,6 +230,9 @@ def _plan_downgrade(case: _Case, had: Version, has: Version) -> VersionPlan:
     is_undone = last and (last.former_major, last.major) == (has.numbers[0], had.numbers[0])
     store = _plan_return(case, last) if last and is_undone else None
     if last and store:
+        mount = find_data_mount(case.former)
+        if mount and (plan := _plan_other_path(case, mount, has, Harm.DOWNGRADE_DATABASE)):
+            return plan
         since = f"{datetime.fromtimestamp(last.ended_at, UTC):%Y-%m-%d %H:%M:%S} UTC"
         text += (
             f", so volume {last.volume} returns to its content before the upgrade: the database "
@@ -226,7 +248,7 @@ def _plan_return(case: _Case, last: DatabaseUpgrade) -> Callable[[Transaction], 
     mount, snapshot = find_data_mount(case.former), ""
     node_id, name = (_find_place(case, mount) if mount else None) or (NodeID(""), "")
     if shared := find_volume(case.view, name):
-        start, end = last.created_at - _CLOCK_SECONDS, last.ended_at + _CLOCK_SECONDS
+        start, end = last.created_at - CLOCK_SECONDS, last.ended_at + CLOCK_SECONDS
         replaced = (
             kept.id
             for kept in shared.snapshots

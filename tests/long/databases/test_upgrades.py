@@ -20,7 +20,7 @@ def test_upgrade_is_one_deployment_and_a_rollback_says_what_it_loses(shop):
     tasks = list_running(shop.cluster, shop.db)
     assert UPGRADE.replace("=", " ") in shop.deploy(image=POSTGRES_18, check=False).stderr
     done = shop.deploy(UPGRADE, image=POSTGRES_18, path=POSTGRES_15.volume, check=False)
-    assert "mount it at /var/lib/postgresql\n" in done.stderr
+    assert "mount it at /var/lib/postgresql, and accept" in done.stderr
     assert list_running(shop.cluster, shop.db) == tasks
 
     shop.await_commits()

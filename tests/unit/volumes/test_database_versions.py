@@ -63,7 +63,6 @@ def test_tag_names_the_major_version(image, expected):
         ("mariadb:11.4", "mariadb:10.11", MYSQL, Harm.DOWNGRADE_DATABASE),
         ("mysql:8.4", "mysql:8.0.40", MYSQL, Harm.DOWNGRADE_DATABASE),
         ("postgres:17", "postgres:16", PGDATA, Harm.DOWNGRADE_DATABASE),
-        ("postgres:17", "postgres:18", PGDATA, Harm.LEAVE_DATA),
         ("mariadb:11.4", "mariadb:11", MYSQL, None),
         ("mariadb:10.6", "mariadb:10.11", MYSQL, None),
         ("postgres:17.4", "postgres:17.2", PGDATA, None),
