@@ -24,8 +24,10 @@ class LogStore:
         self.path = f"{LOGS}/{find_first_directory(row.directory)}"
 
     async def list_files(self) -> list[LogFile]:
-        """Return the files of all chains."""
-        return list(filter(None, map(parse_name, await self._storage.list_files(self.path))))
+        """Return the files of all chains. A target that is away is an error, and not a gap."""
+        if not (names := await self._storage.list_files(self.path)):
+            await self._storage.check_present()
+        return list(filter(None, map(parse_name, names)))
 
     async def write(self, file: LogFile, content: bytes) -> None:
         """Store a file durably."""

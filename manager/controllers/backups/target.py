@@ -120,6 +120,11 @@ class Storage:
         """Raise `ProviderError` if the bucket is missing; some servers would create it unasked."""
         await self.list_files("")
 
+    async def check_present(self) -> None:
+        """Raise `ProviderError` if the target has no files at all, as a disk that is away."""
+        if not await self.list_files(""):
+            raise ProviderError("the backup target is empty or missing: is it mounted?")
+
     async def read_file(self, path: str) -> bytes:
         """Return the content of a file; nothing if it is missing."""
         async with _limit_operation():
@@ -131,8 +136,7 @@ class Storage:
         That is so if it has failed a request of restic's last run there, or is unusable now.
         """
         self._check_last_run(directory)
-        if not await self.list_files(""):
-            raise ProviderError("the backup target is empty or missing: is it mounted?")
+        await self.check_present()
         await self.read_file(f"{REPOSITORIES}/{directory}/config")
 
     def _check_last_run(self, directory: str) -> None:
