@@ -9,6 +9,7 @@ from msgspec.structs import replace
 from proto.objects import UpdateCause, UpdateReport, UpdateState, UpdateStatus
 from proto.services.updates import (
     UPDATE_GATE_FAILED,
+    UPDATE_HELD,
     UPDATE_HELD_TOO_LONG,
     UPDATE_IN_PROGRESS,
     UPDATE_LEFT_PENDING,
@@ -16,7 +17,7 @@ from proto.services.updates import (
 )
 
 ROLLBACK_REFUSED = "update paused because it cannot be rolled back: "
-MONITORED, HELD = "; monitoring the canary until ", "; it is "
+MONITORED, HELD = "; monitoring the canary until ", UPDATE_HELD
 """What comes before two optional parts of a message."""
 
 # The report's detail follows.

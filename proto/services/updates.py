@@ -2,6 +2,8 @@
 
 UPDATE_IN_PROGRESS = "update in progress"
 """The message of an update while there is nothing special to report."""
+UPDATE_HELD = "; it is "
+"""What comes before the wait of an update that has not replaced a task yet."""
 UPDATE_PAUSED_AS_ASKED = "update paused as asked for"
 """How the message begins after a step of an update that ends with a pause."""
 UPDATE_HELD_TOO_LONG = "update paused while still"

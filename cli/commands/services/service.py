@@ -64,18 +64,18 @@ def _network_name(console: Console, identifier: str) -> str:
         return identifier  # As in Docker's client, a removed network is shown by its ID.
 
 
-def find_services(console: Console, references: list[str]) -> tuple[dict[str, str], list[str]]:
+def find_services(console: Console, references: list[str]) -> tuple[dict[str, Any], list[str]]:
     """Find services by ID, by name, or by the beginning of an ID.
 
     Returns:
-        The names of the services by ID, and the references that match no service.
+        The services by ID, and the references that match no service.
 
     Raises:
         CommandError: the beginning of an ID matches several services.
     """
     by_id = console.engine.get("/services", {"filters": filters({"id": references})})
     by_name = console.engine.get("/services", {"filters": filters({"name": references})})
-    found: dict[str, str] = {}
+    found: dict[str, Any] = {}
     missing: list[str] = []
     for reference in references:
         exact = [service for service in by_id if service["ID"] == reference]
@@ -84,7 +84,7 @@ def find_services(console: Console, references: list[str]) -> tuple[dict[str, st
         if len(fits) > 1:
             raise CommandError(f"multiple services found with provided prefix: {reference}")
         if fits:
-            found[fits[0]["ID"]] = fits[0]["Spec"].get("Name", "")
+            found[fits[0]["ID"]] = fits[0]
         else:
             missing.append(f"no such service: {reference}")
     return found, missing
@@ -109,8 +109,11 @@ def _with_output(console: Console, tasks: list[Any]) -> list[Any]:
 
 def _tasks(console: Console, flags: Flags, arguments: list[str]) -> None:
     from cli.formats.task import VIEW, task_rows  # noqa: PLC0415 -- only here
+    from proto.services.updates import UPDATE_HELD  # noqa: PLC0415 -- only here
+    from proto.text import printable  # noqa: PLC0415 -- only here
 
-    services, missing = find_services(console, arguments)
+    found, missing = find_services(console, arguments)
+    services = {key: service["Spec"].get("Name", "") for key, service in found.items()}
     if not services:
         raise CommandError("\n".join(missing))
     given = dict(flags)
@@ -133,6 +136,10 @@ def _tasks(console: Console, flags: Flags, arguments: list[str]) -> None:
         is_table=form.startswith("table") or not form,
     )
     common.show(console, flags, VIEW, rows)
+    for key, service in found.items():
+        message = (service.get("UpdateStatus") or {}).get("Message", "")
+        if UPDATE_HELD in message and not (form or flags.is_on("quiet")):  # No task shows that.
+            console.warn(f"service {services[key]}: {printable(message)}")
     if missing:
         raise CommandError("\n".join(missing))
 
