@@ -14,9 +14,9 @@ from msgspec.structs import replace
 
 from gotext.timestamps import rfc3339
 from manager.backups.retention import find_last_good
-from manager.backups.sets import find_schedule, read_policy
+from manager.backups.sets import find_schedule, list_services, read_policy
 from manager.store import View
-from manager.store.backup_sets import is_read_only
+from manager.store.backup_sets import get_target, is_read_only
 from proto.databases.wal import find_segment_start
 from proto.errors import PreconditionError
 from proto.objects import BackupEntry, BackupSet, LogChain
@@ -49,6 +49,13 @@ def find_interval(view: View, row: BackupSet) -> float:
     return seconds if seconds and find_schedule(view, row) and not is_read_only(view) else 0.0
 
 
+def is_left(view: View, row: BackupSet) -> bool:
+    """Tell whether a log was shipped until its service was removed, and so needs a last round."""
+    policy, has_users = read_policy(row), row.containers or list_services(view, row)
+    is_wanted = policy.log_seconds and policy.is_enabled is None and row.chains and not has_users
+    return bool(is_wanted and get_target(view)) and not is_read_only(view)
+
+
 def get_chain(row: BackupSet) -> LogChain | None:
     """Return the chain that is being shipped."""
     return row.chains[-1] if row.chains else None
@@ -67,18 +74,19 @@ def can_continue(row: BackupSet, state: DatabaseState) -> bool:
     return identity == (state.system_id, state.timeline, state.segment_bytes, state.directory)
 
 
-def create_chain(chain_id: str, state: DatabaseState, image: str) -> LogChain:
-    """Return a chain that begins with the database's present segment."""
-    return LogChain(
+def create_chain(chain_id: str, state: DatabaseState, last: LogChain | None) -> LogChain:
+    """Return a chain that begins with the database's present segment, and has `last`'s server."""
+    return replace(
+        last or LogChain(id=""),
         id=chain_id,
         system_id=state.system_id,
         timeline=state.timeline,
         segment_bytes=state.segment_bytes,
         major=state.major,
         directory=state.directory,
-        image=image,
         position=find_segment_start(state.position, state.segment_bytes),
         digest=NO_DIGEST,
+        reached_at=0.0,
     )
 
 
@@ -173,6 +181,11 @@ def plan_replay(
     known = extend_chain(chain, own)
     alone = f"--id {entry.id[:12]} restores the backup of {_format(entry.taken_at)} alone"
     if moment > known.reached_at:
+        if row.log_error and chain is get_chain(row):  # The database may still have the rest.
+            raise PreconditionError(
+                f"the newest log could not be stored: {row.log_error}; "
+                f"fix that first, since --at {_format(known.reached_at)} lacks the later commits"
+            )
         has_log = known.reached_at > entry.taken_at
         until = f"--at {_format(known.reached_at)} is its last moment, and " * has_log
         raise PreconditionError(f"the log does not reach {_format(moment)}: {until}{alone}")

@@ -43,6 +43,7 @@ from proto.objects import (
     BackupEntry,
     BackupJob,
     BackupSet,
+    DatabaseUpgrade,
     Node,
     NodeState,
     ReplicatedMode,
@@ -184,6 +185,8 @@ def plan_restore(
     rights.require("backup.restore", row.collection, f"volume {row.name}")
     if choice.to:
         rights.require("volume.create", row.collection)
+    if any(other.is_open and other.volume == name for other in view.table(DatabaseUpgrade)):
+        raise ConflictError(f"volume {name} is being upgraded: wait for the end")
     node = node or _find_owner(view, name) or _find_existing(view, rights, row, name)
     node = node or _choose_destination(view, row)
     if (owner := _find_owner(view, name)) is not None and owner.id != node.id:

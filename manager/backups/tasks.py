@@ -73,6 +73,12 @@ def stop_tasks(
         tx.update(stop_task(task, StopReason.BACKUP))
 
 
+def has_running(view: View, node_id: NodeID, task_ids: Iterable[TaskID]) -> bool:
+    """Tell whether one of some tasks has not ended on a node."""
+    tasks = filter(None, map(view.tasks.get, task_ids))
+    return any(t.node_id == node_id and not t.status.state.is_terminal for t in tasks)
+
+
 def restart_isolated(tx: Transaction) -> None:
     """Have the tasks of a trial replaced, since they keep their rules; a job's run goes on."""
     for task in list(tx.tasks):

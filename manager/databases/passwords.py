@@ -6,11 +6,13 @@ Then the password changes, and the clients follow at once.
 
 from __future__ import annotations
 
+import random
 from enum import Enum, auto
 from typing import NamedTuple, override
 
 from msgspec.structs import replace
 
+from manager.backups.settings import queue_rewrites
 from manager.orchestrator.rollout import get_monitor_seconds, is_active, is_paused
 from manager.store import Transaction, View
 from manager.store.database_changes import find_open_upgrade
@@ -22,10 +24,12 @@ from manager.store.database_passwords import (
 )
 from manager.store.tasks.spec_versions import is_up_to_date
 from manager.store.volumes import rows
-from manager.store.volumes.replicated.rows import find_volume, is_up
+from manager.store.volumes.replicated.rows import find_volume, is_up, store_volume
 from proto.databases.passwords import matches_digest
+from proto.databases.versions import find_data_mount
 from proto.ids import NodeID
 from proto.objects import (
+    BackupSet,
     LocalVolume,
     PasswordChange,
     ReplicatedMode,
@@ -138,10 +142,28 @@ def _list_checking_password(view: View, service: Service) -> list[Task]:
     return found
 
 
-def end_change(tx: Transaction, row: PasswordChange) -> None:
-    """Delete a change, unless a newer one has taken its place."""
+def end_change(tx: Transaction, row: PasswordChange, task: Task | None) -> None:
+    """Delete a change that `task`, if any, has made, unless a newer one has taken its place."""
+    if task is not None:
+        _note_change(tx, row, task)
     if tx.table(PasswordChange).get(row.id) == row:
         tx.delete(PasswordChange, row.id)
+
+
+def _note_change(tx: Transaction, row: PasswordChange, task: Task) -> None:
+    """Tell later restores that earlier backups, logs and snapshots may have another password."""
+    service = tx.services.get(task.service_id)
+    spec = rows.find_spec(tx, task) or (service.spec if service else None)
+    if spec is None or (mount := find_data_mount(spec.task.container)) is None:
+        return
+    name = rows.expand_for_task(tx, mount.source, spec, task) or mount.source
+    if shared := find_volume(tx, name):
+        store_volume(tx, replace(shared, password_changed_at=tx.now))
+    for found in list(tx.table(BackupSet).find("volume", (task.node_id, name))):
+        # The restore of a lost cluster knows only the record in the target.
+        record = "" if found.chains else found.record
+        tx.update(replace(found, password_changed_at=tx.now, record=record))
+    queue_rewrites(tx, random.Random(f"{row.id} {tx.version}"))  # noqa: S311 -- an ID is no secret
 
 
 def give_up(tx: Transaction, row: PasswordChange, reason: str, *, has_failed: bool) -> None:

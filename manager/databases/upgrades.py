@@ -23,6 +23,7 @@ from proto.errors import ConflictError, SwarmError
 from proto.ids import NodeID
 from proto.objects import (
     NANOSECONDS,
+    BackupJob,
     DatabaseUpgrade,
     Driver,
     HealthConfig,
@@ -36,6 +37,7 @@ from proto.objects import (
     UpgradePhase,
     spec_version_id,
 )
+from proto.objects.backups import RESTORE
 from proto.parsing.names import clean_target
 from proto.services.updatereports import with_report
 from proto.states import TaskState
@@ -77,15 +79,24 @@ def find_delay(view: View, row: DatabaseUpgrade) -> str:
     """Return what has to end before the service is stopped; "" if nothing."""
     service, shared = view.services.get(row.service_id), find_volume(view, row.volume)
     is_moving = any(row.volume in operation.names for operation in list_migrations(view))
-    if is_moving or (shared and (shared.operation_id or shared.origin)):
+    jobs = (job for job in view.table(BackupJob) if job.is_open and job.kind == RESTORE)
+    is_restoring = any((job.node_id, job.name) == (row.node_id, row.volume) for job in jobs)
+    if is_moving or is_restoring or (shared and (shared.operation_id or shared.origin)):
         return f"volume {row.volume} is busy"
     waits = list_dependency_waits(view, service) if service and not row.is_return else []
     return f"it is {waits[0].reason}" if waits else ""
 
 
-def has_tasks(view: View, service_id: str) -> bool:
-    """Tell whether a node has a task of a service that has not ended."""
-    tasks = view.tasks.find("service_id", service_id)
+def note_delay(tx: Transaction, key: str, delay: str) -> None:
+    """Store what an upgrade waits for, which the waits of the services then show."""
+    if (row := tx.table(DatabaseUpgrade).get(key)) is not None and row.delay != delay:
+        tx.update(replace(row, delay=delay))
+
+
+def has_tasks(view: View, row: DatabaseUpgrade) -> bool:
+    """Tell whether a task of the service has not ended; that of a lost owner never does."""
+    node_id = find_node(view, row)
+    tasks = (t for t in view.tasks.find("service_id", row.service_id) if t.node_id == node_id)
     return any(TaskState.ASSIGNED <= task.status.state <= TaskState.RUNNING for task in tasks)
 
 
@@ -148,7 +159,7 @@ def start_former_version(tx: Transaction, key: str) -> None:
     """Run the former version on the data, with its socket where the new one finds it."""
     row, service = require_upgrade(tx, key)
     assert row.stops_tasks
-    if has_tasks(tx, service.id):
+    if has_tasks(tx, row):
         raise ConflictError("a task of the service still runs")
     spec, data = _require_data_mount(tx, row)
     mounts = [
@@ -177,9 +188,9 @@ def begin_switch(tx: Transaction, key: str, former_major: int, major: int) -> No
 
 
 def repeat_load(tx: Transaction, key: str) -> None:
-    """Go back one phase, since a former leader's switch has not happened."""
+    """Go back one phase, since a switch has not happened, or a fail-over has undone it."""
     if (row := tx.table(DatabaseUpgrade).get(key)) is not None:
-        tx.update(replace(row, phase=UpgradePhase.LOADING, former_major=0, major=0))
+        tx.update(replace(row, phase=UpgradePhase.LOADING, former_major=0, major=0, ended_at=0))
 
 
 def restore_snapshot(tx: Transaction, key: str) -> None:
@@ -197,7 +208,8 @@ def complete_upgrade(tx: Transaction, key: str) -> None:
     assert row is not None
     remove_helpers(tx, row)
     is_switched = row.phase is UpgradePhase.SWITCHING
-    tx.update(replace(row, phase=UpgradePhase.DONE, ended_at=tx.now, is_tidy=is_switched))
+    ended_at = row.ended_at or tx.now
+    tx.update(replace(row, phase=UpgradePhase.DONE, ended_at=ended_at, is_tidy=is_switched))
     service = tx.services.get(row.service_id)
     if service is not None and is_switched:
         status = service.update_status

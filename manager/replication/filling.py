@@ -14,6 +14,7 @@ from manager.replication.groups import name_node
 from manager.replication.observations import Observations
 from manager.replication.promotions import find_copy
 from manager.store import Transaction
+from manager.store.database_passwords import follow_return
 from manager.store.interruptions.lifecycle import (
     begin_interruption,
 )
@@ -24,6 +25,7 @@ from manager.store.volumes.replicated.rows import is_up, list_users, store_volum
 from proto.objects import ReplicatedVolume, VolumeOperation
 from proto.objects.replication import FILL
 from proto.volumes.replication.reports import NO_SPACE
+from proto.volumes.replication.snapshots import get_time
 
 COPYING, SWITCHING, ADOPTING = "copying", "switching", "adopting"
 _SENDING_SECONDS_MAX = 15.0
@@ -102,5 +104,7 @@ def advance_restore(tx: Transaction, operation: VolumeOperation, seen: Observati
     is_restored = len(kept) == len(operation.names)
     waited = seen.measure_condition(operation.id, "sending", holds=is_restored)
     if is_restored and (is_sent or waited > _SENDING_SECONDS_MAX):
+        for row in rows:
+            follow_return(tx, row, row.owner, get_time(row.restoring))
         message = f"restored; the former state is the snapshot {kept[0]}"
         operations.end_operation(tx, operation, message)

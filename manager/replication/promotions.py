@@ -19,6 +19,8 @@ from manager.replication import moves, operations
 from manager.replication.groups import Group, find_group, name_node
 from manager.replication.observations import Observations
 from manager.store import Transaction, View
+from manager.store.database_changes import reopen_upgrade
+from manager.store.database_passwords import follow_return
 from manager.store.interruptions.lifecycle import (
     begin_interruption,
 )
@@ -259,6 +261,11 @@ def advance_promotion(
         operations.end_operation(tx, operation, f"nothing was promoted: {reason}", is_failed=True)
     elif allowed and seen.now >= (chosen := choose_candidate(tx, group, allowed)).fenced_at:
         _promote(tx, operation, rows, chosen)
+        age_seconds = seen.now - chosen.fenced_at + chosen.loss_seconds
+        moment = tx.now - age_seconds if chosen.is_exact else 0.0
+        for row in rows:  # The copy may lack what Swarm has done to its database.
+            reopen_upgrade(tx, row.name, chosen.node_id, moment)
+            follow_return(tx, row, chosen.node_id, moment)
 
 
 def _have_all_reported(

@@ -12,12 +12,13 @@ from manager.control.services.replicated_volumes import derive_id
 from manager.replication import moves
 from manager.replication.groups import find_group, name_node
 from manager.store import Transaction, View
+from manager.store.database_passwords import await_password
 from manager.store.interruptions.lifecycle import advance_interruption
 from manager.store.interruptions.successors import find_misfit, ignore_drain
-from manager.store.volumes.replicated.rows import is_up, list_mounted
+from manager.store.volumes.replicated.rows import find_volume, is_up, list_mounted
 from proto.objects import Node, ReplicatedVolume, Task, VolumeOperation
 from proto.objects.backups import Interruption
-from proto.objects.replication import DONE, MIGRATE, MOVE
+from proto.objects.replication import DONE, MIGRATE, MOVE, RESTORE
 
 
 def follow_tasks(tx: Transaction, operation_id: str) -> None:
@@ -25,6 +26,9 @@ def follow_tasks(tx: Transaction, operation_id: str) -> None:
     if (operation := tx.table(VolumeOperation).get(operation_id)) is None:
         return
     interruption = advance_interruption(tx, operation.interruption, operation.state, tx.now)
+    for name in operation.names if operation.kind == RESTORE else ():
+        if interruption is not None and (row := find_volume(tx, name)):
+            interruption = await_password(tx, interruption, row.owner, name)
     if interruption is None or interruption == operation.interruption:
         return
     tx.update(replace(operation, interruption=interruption))

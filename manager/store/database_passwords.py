@@ -6,12 +6,13 @@ from collections.abc import Iterator, Mapping
 
 from msgspec.structs import replace
 
+from manager.store.database_changes import CLOCK_SECONDS, is_helper
 from manager.store.tables import View
 from manager.store.transaction import Transaction
 from manager.store.volumes import rows
 from proto.containers.variables import parse_variables
 from proto.databases.detection import FIRST_START_PASSWORDS
-from proto.databases.passwords import VARIABLE, hash_password
+from proto.databases.passwords import UNKNOWN_DIGEST, VARIABLE, hash_password
 from proto.databases.versions import find_data_mount
 from proto.ids import NodeID
 from proto.levels import FEATURE_LEVEL
@@ -19,6 +20,7 @@ from proto.objects import (
     ContainerSpec,
     PasswordChange,
     ReplicatedMode,
+    ReplicatedVolume,
     Service,
     ServiceSpec,
     Task,
@@ -127,7 +129,8 @@ def list_databases(view: View, node_id: NodeID, name: str) -> Iterator[Service]:
     for _, service in sorted(users.items()):
         mount = find_data_mount(service.spec.task.container)
         is_there = mount is not None and (mount.source == name or rows.is_template(mount.source))
-        if is_there and has_one_server(service) and read_own_password(view, service.spec):
+        is_own = is_there and not is_helper(view, service.id)  # That has the former password.
+        if is_own and has_one_server(service) and read_own_password(view, service.spec):
             yield service
 
 
@@ -148,6 +151,12 @@ def follow_restore(tx: Transaction, node_id: NodeID, name: str, digest: str) -> 
         _put(tx, PasswordChange(id=key, digest=digest))
     elif key in tx.table(PasswordChange):
         tx.delete(PasswordChange, key)
+
+
+def follow_return(tx: Transaction, row: ReplicatedVolume, node_id: NodeID, moment: float) -> None:
+    """Do the same for a replicated volume that has its state of a moment again."""
+    if row.password_changed_at and row.password_changed_at >= moment - CLOCK_SECONDS:
+        follow_restore(tx, node_id, row.name, UNKNOWN_DIGEST)
 
 
 def await_password(

@@ -8,6 +8,8 @@ import hmac
 from proto.databases.dumps import POSTGRES_LOGIN
 
 VARIABLE = "POSTGRES_PASSWORD"
+UNKNOWN_DIGEST = "unknown"
+"""It matches no password."""
 
 # `\password` sends the server only a hash, of the kind that it is set to. Without a terminal it
 # reads its input, and `printf` is part of the shell, so no argument list has the password.

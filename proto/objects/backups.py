@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from typing import override
 
 from proto.ids import NodeID, ServiceID, TaskID
-from proto.objects.spec import Stored
+from proto.objects.spec import Mount, Stored
 from proto.objects.storage import Bucket
 
 TARGET_ID, KEYS_ID, CLUSTER_SET_ID = "target", "keys", "cluster"
@@ -135,7 +135,7 @@ class LogChain(Stored, frozen=True):
 
     Attributes:
         directory: the database's path in the volume.
-        image: that of its service when the chain began.
+        image, mounts, options: those of its last server; the mounts are only the volume's paths.
         node_id: where its last part was read.
         position, digest: its end, and the digest of the bytes before that.
         reached_at: it has all commits until then.
@@ -152,6 +152,8 @@ class LogChain(Stored, frozen=True):
     position: int = 0
     digest: str = ""
     reached_at: float = 0.0
+    mounts: tuple[Mount, ...] = ()
+    options: tuple[str, ...] = ()
 
 
 class VolumeUser(Stored, frozen=True):
@@ -218,6 +220,8 @@ class BackupSet(Stored, frozen=True):
         chains: the logs of its database; the last one is being shipped.
         log_attempted_at, log_error: when the last round of that began, and why it has failed.
         has_slot: whether the database keeps its log for us.
+        log_wanted_at: when somebody has last asked for a round.
+        password_changed_at: when Swarm has last changed the password in its database.
     """
 
     id: str
@@ -266,6 +270,8 @@ class BackupSet(Stored, frozen=True):
     log_attempted_at: float = 0.0
     log_error: str = ""
     has_slot: bool = False
+    log_wanted_at: float = 0.0
+    password_changed_at: float = 0.0
 
     @property
     def is_bind(self) -> bool:

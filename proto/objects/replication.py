@@ -112,6 +112,7 @@ class ReplicatedVolume(Stored, frozen=True):
         is_trashed: whether the nodes of a removed volume put their copies into the trash.
         last_owner: the node whose copy of such a volume has all its writes.
         rollback_lost_at: when its newest snapshot of an update had to give way; 0 after the next.
+        password_changed_at: when Swarm has last changed the password in its database.
     """
 
     id: str
@@ -148,6 +149,7 @@ class ReplicatedVolume(Stored, frozen=True):
     is_trashed: bool = False
     last_owner: NodeID = NO_NODE
     rollback_lost_at: float = 0.0
+    password_changed_at: float = 0.0
 
     @property
     def members(self) -> tuple[NodeID, ...]:

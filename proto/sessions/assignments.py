@@ -37,13 +37,14 @@ class Assignment(msgspec.Struct, frozen=True):
 
     `ports` are the spec's with their published numbers as allocated by the manager; when empty,
     those in the spec are taken. An ingress port with the number 0 is closed. With
-    `names_volumes`, the leader names the anonymous volumes of a task that is rejected for them.
+    `names_volumes`, the leader names the anonymous volumes of a task that is rejected for them;
+    a leader of 0.4 does not say.
     """
 
     task: Task
     spec: ServiceSpec
     ports: tuple[PortConfig, ...] = ()
-    names_volumes: bool = False
+    names_volumes: bool | None = None
 
 
 class CompleteAssignments(msgspec.Struct, frozen=True, tag=True):

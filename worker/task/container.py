@@ -339,9 +339,8 @@ def planned_mounts(
 def check_kept_volumes(assignment: Assignment, image: ImageConfig) -> None:
     """Raise `InvalidError` if the leader has yet to name the volumes of a task's image."""
     spec = assignment.spec.task.container
-    is_kept = assignment.names_volumes or (
-        KEEP_VOLUMES in spec.labels and RUN_LABEL not in spec.labels
-    )
+    if (is_kept := assignment.names_volumes) is None:
+        is_kept = KEEP_VOLUMES in spec.labels and RUN_LABEL not in spec.labels
     if is_kept and (image.volumes or spec.mounts):
         from proto.volumes.anonymous import check_image_volumes  # noqa: PLC0415 -- only then
 

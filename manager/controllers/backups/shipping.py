@@ -6,6 +6,7 @@ does. So each step may be repeated by the next leader.
 
 from __future__ import annotations
 
+import asyncio
 import math
 from collections.abc import Callable
 from functools import partial
@@ -14,7 +15,7 @@ import structlog
 from msgspec.structs import replace
 
 from manager.backups import chains
-from manager.backups.runners import find_runner
+from manager.backups.replays import note_server
 from manager.backups.sets import list_services
 from manager.controllers.backups.logstore import LogStore
 from manager.controllers.backups.orders import TEXT_CHARACTERS_MAX, send_order
@@ -24,18 +25,19 @@ from manager.reconciler.loop import Reconciler, Retry, WorkQueue
 from manager.reconciler.schedule import DONE, Result
 from manager.store import Transaction, View
 from manager.store.backup_sets import get_keys
+from manager.store.volumes.replicated.rows import is_up
 from proto.channel.messages import Text
 from proto.errors import ConflictError, NotLeaderError, SwarmError, UnavailableError, reason_of
-from proto.ids import new_id
+from proto.ids import NodeID, TaskID, new_id
 from proto.levels import FEATURE_LEVEL
-from proto.objects import BackupJob, BackupSet, LogChain, Node
-from proto.objects.backups import RESTORE
+from proto.objects import BackupSet, LogChain, Node
 from proto.states import TaskState
+from proto.system.storedtimes import has_elapsed
 from proto.system.waiting import until_first
 from proto.text import printable
 from proto.world import get_world
 from worker.backups import messages as m
-from worker.backups.activity import limit_stall
+from worker.backups.activity import assume_progress, limit_stall
 from worker.backups.logfiles import FILE_BYTES_MAX, NO_DIGEST, LogFile
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
@@ -44,6 +46,9 @@ TICK_SECONDS = 5.0
 RETRY_SECONDS_FIRST, RETRY_SECONDS_MAX = 2.0, 60.0
 STALL_SECONDS_MAX = 120.0
 """How long a round may make no progress."""
+LAST_ROUND_SECONDS_MAX = 30.0
+"""How long a database stays stopped for the last round before its data is replaced."""
+_LOOK_SECONDS = 0.1
 ROUNDS_MAX = 32
 """How many rounds run at a time. A collection gets half, since its commands can hang."""
 
@@ -64,11 +69,39 @@ async def keep_logs(context: Context) -> None:
     rounds = WorkQueue(
         partial(_run_round, context), retry, runs_max=ROUNDS_MAX, find_holder=find_collection
     )
-    await until_first(Reconciler(reconcile, retry).run(store.watch(BackupJob)), rounds.run())
+    loop = Reconciler(reconcile, retry, pause_seconds=_LOOK_SECONDS)
+    await until_first(loop.run(store.watch(BackupSet)), rounds.run())
+
+
+async def ship_now(
+    context: Context, node_id: NodeID, name: str, seconds: float = LAST_ROUND_SECONDS_MAX
+) -> None:
+    """Wait a while for a new round of a volume, if its log is shipped. That round may fail."""
+    store, clock = context.manager.store, context.clock
+    wanted_at, deadline = _read_time(context), clock.monotonic() + seconds
+
+    def list_lagging(view: View) -> list[BackupSet]:
+        is_ready = view.feature_level == FEATURE_LEVEL and is_up(view, node_id)
+        rows = view.table(BackupSet).find("volume", (node_id, name)) if is_ready else ()
+        return [r for r in rows if chains.find_interval(view, r) and r.log_attempted_at < wanted_at]
+
+    def request(tx: Transaction) -> None:
+        for row in list_lagging(tx):
+            tx.update(replace(row, log_wanted_at=wanted_at))
+
+    await store.update(request)
+    with assume_progress():
+        while list_lagging(store.view()) and clock.monotonic() < deadline:  # noqa: ASYNC110 -- state
+            await asyncio.sleep(_LOOK_SECONDS)
+
+
+def _read_time(context: Context) -> float:
+    """The names of log files have milliseconds."""
+    return math.floor(context.clock.wall() * 1000) / 1000
 
 
 def _list_work(view: View) -> dict[str, object]:
-    """A round also follows a backup, a task's start or end, and the request for a restore."""
+    """A round also follows a backup, a task's start or end, and `ship_now`."""
     work: dict[str, object] = {}
     for row in view.table(BackupSet) if view.feature_level == FEATURE_LEVEL else ():
         interval = chains.find_interval(view, row)
@@ -80,10 +113,8 @@ def _list_work(view: View) -> dict[str, object]:
             for task in view.tasks.find("service_id", service.id)
             if task.node_id == row.node_id and task.status.state is TaskState.RUNNING
         }
-        jobs = view.table(BackupJob).find("set_id", row.id)
-        restores = {job.id for job in jobs if job.kind == RESTORE and job.is_open}
-        if interval or running:
-            work[row.id] = interval, running, restores, [entry.id for entry in row.entries[-1:]]
+        if interval or running or chains.is_left(view, row):
+            work[row.id] = interval, running, row.log_wanted_at, [e.id for e in row.entries[-1:]]
     return work
 
 
@@ -92,14 +123,21 @@ async def _run_round(context: Context, set_id: str) -> Result:
     if (row := view.table(BackupSet).get(set_id)) is None:
         return DONE
     interval, one = chains.find_interval(view, row), _Round(context, row)
+    is_left = chains.is_left(view, row)
+    if is_left and has_elapsed(
+        row.chains[-1].reached_at, chains.KEPT_SECONDS, context.clock.wall()
+    ):
+        return DONE  # A server that was killed leaves no end of its log to wait for.
     try:
-        await one.run(is_wanted=bool(interval))
+        await one.run(is_wanted=bool(interval) or is_left)
     except NotLeaderError:
         raise
     except (SwarmError, OSError) as error:
         if interval:
             await one.record(partial(replace, log_error=_describe(error)), is_over=True)
         raise
+    if is_left and one.is_running:
+        return RETRY_SECONDS_FIRST
     return max(interval - (context.clock.monotonic() - began), 0.0) if interval else DONE
 
 
@@ -113,8 +151,9 @@ class _Round:
         self._volume = m.VolumeIdentity(row.name, row.volume_created_at, row.collection)
         self._keys = get_keys(self._store.view())
         # Each commit that was acknowledged by now is before the position that the node will report.
-        self._began_at = math.floor(context.clock.wall() * 1000) / 1000
+        self._began_at = _read_time(context)
         self._logs: LogStore | None = None
+        self.is_running = False
 
     async def run(self, *, is_wanted: bool) -> None:
         try:
@@ -151,12 +190,11 @@ class _Round:
         chain = chains.get_chain(self._row)
         state = await self._send(m.AskDatabase(self._volume, chain), m.DatabaseState)
         state.check()
+        self.is_running = bool(state.task_id)
         row = require_set(self._store.view(), self._row.id)
         if chain and chains.can_continue(row, state) and await self._copy(chain, state):
             return
-        runner = find_runner(self._store.view(), row)
-        image = runner.task.container.image if runner else ""
-        chain = chains.create_chain(new_id(get_world().rng)[:12], state, image)
+        chain = chains.create_chain(new_id(get_world().rng)[:12], state, chain)
         log.info("log_chain_begun", set=row.title, chain=chain.id)
         # A prune deletes the files of unknown chains.
         await self.record(partial(chains.store_chain, chain=chain), is_over=False)
@@ -165,6 +203,7 @@ class _Round:
 
     async def _copy(self, chain: LogChain, state: m.DatabaseState) -> bool:
         """Store the log up to the database's position; tell whether it continues the chain."""
+        chain = note_server(self._store.view(), self._row, chain, TaskID(state.task_id))
         while True:
             end = min(state.position, chain.position + FILE_BYTES_MAX)
             is_last = end == state.position

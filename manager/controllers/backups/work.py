@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import shlex
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from functools import partial
 
 import structlog
@@ -31,14 +31,16 @@ from manager.controllers.backups.logstore import LogStore
 from manager.controllers.backups.orders import TEXT_CHARACTERS_MAX, Assistance, send_order
 from manager.controllers.backups.repository import Repository, require_set
 from manager.controllers.backups.reserve import run_with_reserve
+from manager.controllers.backups.shipping import ship_now
 from manager.controllers.backups.state import save_state
 from manager.controllers.backups.verification import Verification
 from manager.controllers.context import Context
 from manager.store import Transaction
 from manager.store.database_passwords import digest_password, follow_restore
-from manager.store.volumes.replicated.rows import find_volume, is_up
+from manager.store.volumes.replicated.rows import find_volume
 from proto.access.collections import is_within_any
 from proto.channel.messages import Progress, Text
+from proto.databases.passwords import UNKNOWN_DIGEST
 from proto.errors import (
     ConflictError,
     DeniedError,
@@ -48,7 +50,7 @@ from proto.errors import (
     UnavailableError,
     reason_of,
 )
-from proto.ids import NodeID
+from proto.ids import NodeID, TaskID
 from proto.levels import FEATURE_LEVEL
 from proto.objects import BackupEntry, BackupJob, BackupSet, Node, NodeState
 from proto.objects.backups import BACKUP, CLUSTER_SET_ID, PRUNE, REMOVE, RESTORE, VERIFY
@@ -165,15 +167,23 @@ class Work:
 
     async def _answer(self, repository: Repository, node: Node, request: m.Request) -> str:
         if isinstance(request, m.StopTasks):
-            ids = [job.id for job in self.jobs]
-            await self._store.update(
-                lambda tx: tasks.stop_tasks(tx, node.id, request.task_ids, ids)
-            )
+            await self._stop_tasks(node, request.task_ids)
         elif isinstance(request, m.StartHelper) and self.job.kind == RESTORE:
             return await self._start_helper(repository.row)
         else:
             await self._store.update(lambda tx: tasks.remove_helper(tx, self.job.id))
         return ""
+
+    async def _stop_tasks(self, node: Node, task_ids: Sequence[TaskID]) -> None:
+        """A restore first stores the log that it replaces; a server that is killed shows no end."""
+        ids, store = [job.id for job in self.jobs], self._store
+        if self.job.kind == RESTORE:
+            await ship_now(self._context, node.id, self.job.name)
+        await store.update(lambda tx: tasks.stop_tasks(tx, node.id, task_ids, ids))
+        if self.job.kind == RESTORE:
+            while tasks.has_running(store.view(), node.id, task_ids):  # noqa: ASYNC110 -- state
+                await asyncio.sleep(_LOOK_SECONDS)
+            await ship_now(self._context, node.id, self.job.name)
 
     async def _back_up(self, repository: Repository) -> None:
         try:
@@ -335,12 +345,12 @@ class Work:
         )
         assistance = self._assist(repository, node, Access.READ)
         if plan is not None:
-            if job.name == row.name and replays.is_outdated(view, row, plan.chain):
+            replayer = replays.find_replayer(view, row, entry, plan)
+            if job.name == row.name and replayer.is_outdated:
                 raise ConflictError(
                     f"the database was PostgreSQL {plan.chain.major} then: restore it into another "
                     "volume, with --to"
                 )
-            replayer = replays.find_replayer(view, row, entry, plan)
             order = replace(order, replay=replayer.order)
             shared = list_shareable(replayer.runner.task)
             runner = partial(replayer.isolate, m.name_staging_volume(job.id), shared)
@@ -368,7 +378,9 @@ class Work:
             adopt_volume(tx, require_set(tx, row.id), node, replace(result.volume, name=job.name))
             if not result.is_skipped:
                 record_restore(tx, row.id)
-                follow_restore(tx, node.id, job.name, entry.password_digest)
+                is_changed = require_set(tx, row.id).password_changed_at >= entry.taken_at
+                digest = UNKNOWN_DIGEST if is_changed else entry.password_digest
+                follow_restore(tx, node.id, job.name, digest)
             self._finish(tx, message + describe_unused(tx, node.id, job.name))
 
         await self._store.update(finish)
@@ -376,16 +388,10 @@ class Work:
     async def _plan_replay(
         self, repository: Repository, entry: BackupEntry
     ) -> chains.LogPlan | None:
-        """Return the log for a restore, after the round that its request has started."""
-        job, clock = self.job, self._context.clock
-        deadline = clock.monotonic() + ROUND_SECONDS_MAX
+        """Return the log for a restore, after a new round."""
+        job, row = self.job, repository.row
         self._report(Progress("storing the newest log"))
-        while clock.monotonic() < deadline:
-            view, row = self._store.view(), repository.row
-            is_shipped = chains.find_interval(view, row) and is_up(view, row.node_id)
-            if not is_shipped or row.log_attempted_at >= int(job.created_at * 1000) / 1000:
-                break
-            await asyncio.sleep(_LOOK_SECONDS)
+        await ship_now(self._context, row.node_id, row.name, ROUND_SECONDS_MAX)
         row = repository.row  # The listing has all that this counts.
         return chains.plan_replay(row, entry, await repository.logs.list_files(), job.moment)
 
@@ -491,10 +497,10 @@ class Work:
             await self._store.update(lambda tx: self._finish(tx, message))
 
     async def _prune(self, repository: Repository) -> None:
-        if self.job.is_manual:  # It is for a new recipient.
+        if self.job.is_manual:  # It is for a new recipient, or a new password.
             await repository.check_owner()
             await run_with_reserve(repository.storage, repository.tidy_records)
-            message = "its record is encrypted for the recipient"
+            message = "its record was written again"
         else:
             self._report(Progress("deleting expired backups"))
             if not repository.row.verify_error:

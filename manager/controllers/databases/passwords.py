@@ -71,7 +71,8 @@ async def _change(context: Context, troubles: dict[tuple[str, int], float], key:
             await _send(context, attempt, _RECOVERY_SECONDS if row.digest else TROUBLE_SECONDS_MAX)
             log.info("database_password_changed", service=attempt.task.service_id)
         if isinstance(attempt, Attempt) or attempt is Standstill.OBSOLETE:
-            await store.update(partial(end_change, row=row))
+            task = attempt.task if isinstance(attempt, Attempt) else None
+            await store.update(partial(end_change, row=row, task=task))
             return DONE
     except (SwarmError, TimeoutError) as error:
         reason, has_failed = reason_of(error), isinstance(error, RuntimeFailedError)

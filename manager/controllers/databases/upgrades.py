@@ -11,6 +11,7 @@ import structlog
 
 from manager.backups.tasks import find_helper_task, stop_tasks
 from manager.controllers.backups.orders import Assistance, send_order
+from manager.controllers.backups.shipping import ship_now
 from manager.controllers.context import Context
 from manager.databases import upgrades
 from manager.reconciler.loop import Reconciler, Retry, WorkQueue
@@ -33,6 +34,7 @@ STALL_SECONDS_MAX = 900.0
 WAIT_SECONDS_MAX = 600.0
 """How long it waits for a task to start or to stop, or for its turn."""
 RECONNECT_SECONDS_MAX = 60.0
+SHOWN_SECONDS = 5.0
 _LOOK_SECONDS, _PAUSE_SECONDS = 0.05, 1.0
 _RUNS_MAX = 16
 _RETRY = Retry("upgrade_delayed", 1.0, 10.0, "info")
@@ -90,7 +92,9 @@ class _Upgrade:
             return await self._judge_switch(node, "")
         if row.phase is UpgradePhase.PREPARING and (delay := upgrades.find_delay(view, row)):
             is_late = has_elapsed(row.created_at, WAIT_SECONDS_MAX, clock.wall())
+            await self._note_delay(delay)
             return await self._fail(delay) if is_late else _PAUSE_SECONDS
+        await self._note_delay("")
         reason = ""
         try:
             await self._reach(node)
@@ -116,6 +120,11 @@ class _Upgrade:
             return await self._complete()
         if not row.snapshot:
             return await self._fail("its snapshot could not be restored")
+        try:
+            await self._wait_for_stop()
+        except ConflictError as error:
+            return await self._fail(error.message)
+        await ship_now(self._context, node.id, row.volume)
         await self._store.update(partial(upgrades.restore_snapshot, key=row.id))
         return 0.0
 
@@ -137,7 +146,8 @@ class _Upgrade:
         row = self._row
         order: m.Order
         if row.is_return:
-            await self._wait(lambda view: not upgrades.has_tasks(view, row.service_id), "stop")
+            await self._wait_for_stop()
+            await ship_now(self._context, node.id, row.volume)
             order = m.ReturnData(row.volume, row.former_name, row.major)
         else:
             _, service = upgrades.require_upgrade(self._store.view(), row.id)
@@ -159,10 +169,11 @@ class _Upgrade:
                 return await self._wait_for_helper(row.id)
             case m.StartFormer():
                 await update(partial(upgrades.stop_service, key=row.id))
-                await self._wait(lambda view: not upgrades.has_tasks(view, row.service_id), "stop")
+                await self._wait_for_stop()
                 await update(partial(upgrades.start_former_version, key=row.id))
                 return await self._wait_for_helper(row.former_id)
             case m.SwitchData(former_major, major):
+                await ship_now(self._context, node.id, row.volume)
                 await update(lambda tx: upgrades.begin_switch(tx, row.id, former_major, major))
             case m.StopTasks(task_ids):
                 await update(lambda tx: stop_tasks(tx, node.id, task_ids))
@@ -172,16 +183,35 @@ class _Upgrade:
                 raise UnavailableError(f"node {node.name} has sent an invalid request")
         return ""
 
-    async def _wait(self, is_met: Callable[[View], object], verb: str) -> None:
-        deadline = self._context.clock.monotonic() + WAIT_SECONDS_MAX
+    async def _note_delay(self, delay: str) -> None:
+        row = self._store.view().table(DatabaseUpgrade).get(self._row.id)
+        if row is not None and row.delay != delay:
+            await self._store.update(partial(upgrades.note_delay, key=row.id, delay=delay))
+
+    async def _wait(self, find_delay: Callable[[View], str]) -> None:
+        """Wait until nothing delays the upgrade, and show what does so for more than a moment."""
+        clock = self._context.clock
+        began = clock.monotonic()
         with assume_progress():
-            while not is_met(self._store.view()):
-                if self._context.clock.monotonic() > deadline:
-                    raise ConflictError(f"its task does not {verb}")
+            while delay := find_delay(self._store.view()):
+                if clock.monotonic() > began + WAIT_SECONDS_MAX:
+                    raise ConflictError(delay)
+                if clock.monotonic() > began + SHOWN_SECONDS:
+                    await self._note_delay(delay)
                 await asyncio.sleep(_LOOK_SECONDS)
+        await self._note_delay("")
+
+    async def _wait_for_stop(self) -> None:
+        delay = "its task has not stopped"
+        await self._wait(lambda view: delay if upgrades.has_tasks(view, self._row) else "")
 
     async def _wait_for_helper(self, key: str) -> str:
-        await self._wait(lambda view: find_helper_task(view, key, "upgrade")[0], "start")
+        def find_delay(view: View) -> str:
+            task_id, reason = find_helper_task(view, key, "upgrade")
+            version = "new" if key == self._row.id else "former"
+            return "" if task_id else f"the {version} version has not started: {reason}"
+
+        await self._wait(find_delay)
         return find_helper_task(self._store.view(), key, "upgrade")[0] or ""
 
     async def clean_up(self, node: Node | None, name: str = "") -> str:

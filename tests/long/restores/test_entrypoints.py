@@ -3,6 +3,7 @@
 import itertools
 import re
 import shlex
+from functools import partial
 
 import pytest
 import yaml
@@ -65,7 +66,7 @@ class Server:
         """Run a command."""
         return self.cluster.swarm("m1", *arguments, **options)
 
-    def deploy(self, image, variables, labels, *, script="", replicas=1, **service):
+    def deploy(self, image, variables, labels, *, script="", **service):
         """Deploy it with the init script of its kind, and a further one."""
         if image not in self._imported:
             self.swarm(*official.write_image(image, archive := self._directory / "image.tar"))
@@ -82,7 +83,6 @@ class Server:
             "volumes": [f"db:{image.volume}", f"{scripts}:/docker-entrypoint-initdb.d:ro"],
             "secrets": ["password", "user"],
             "stop_grace_period": "60s",
-            "deploy": {"replicas": replicas},
         } | service
         stack = {
             "services": {"db": service},
@@ -220,8 +220,11 @@ def test_dump_of_the_former_recipe_is_restored_into_postgres_18(server):
     assert "cannot drop a template database" in done.stderr
 
     server.swarm("service", "scale", f"{server.name}=0")
-    server.deploy(POSTGRES_18, variables, read_labels("postgres"), replicas=0)
-    server.swarm("volume", "restore", server.name)
+    consent = {"replicas": 0, "labels": {"swarm.accept": "upgrade-database"}}
+    server.deploy(POSTGRES_18, variables, read_labels("postgres"), deploy=consent)
+    restore = partial(server.swarm, "volume", "restore", server.name, check=False)
+    assert "is being upgraded" in restore().stderr
+    wait_for(lambda: restore().returncode == 0, "the dump is restored", START_SECONDS_MAX)
     server.swarm("service", "scale", f"{server.name}=1")
     server.wait_until_ready()
     assert server.query("SELECT body FROM notes ORDER BY id") == "from the script\nlater\n"

@@ -22,7 +22,7 @@ _NAME = "shop_db"
 class Story:
     """Three managers, and the database on the worker n4."""
 
-    def __init__(self, cluster):
+    def __init__(self, cluster, interval="10s"):
         Player(cluster).perform("cluster 3 1 backup")
         self.cluster, self.postgres, self._copies = cluster, Postgres(cluster), itertools.count()
         self.target = cluster.features["backup"].target
@@ -32,11 +32,15 @@ class Story:
             "volumes": [f"db:{DATA_PATH}"],
             "deploy": {"placement": {"constraints": ["node.hostname == n4"]}},
         }
-        volume = {"labels": {"swarm.backup.continuous": "10s"}}
+        volume = {"labels": {"swarm.backup.continuous": interval}}
         file = cluster.root / "shop.yml"
         file.write_text(json.dumps({"services": {"db": service}, "volumes": {"db": volume}}))
-        self.run(f"stack deploy -d --resolve-image never -c {file} shop")
+        self.deploy()
         cluster.wait(60)
+
+    def deploy(self):
+        """Deploy the database."""
+        self.run(f"stack deploy -d --resolve-image never -c {self.cluster.root / 'shop.yml'} shop")
 
     @property
     def now(self):
@@ -157,3 +161,34 @@ def test_restore_in_place_begins_a_chain_and_keeps_the_former(story):
     assert "its log has a gap" in story.cluster.run("n1", "backup-target verify").errors
     story.cluster.wait(50)
     story.check_moment(story.now, undone=(good, story.postgres.commits[first]))
+
+
+@pytest.mark.parametrize("command", [f"volume restore {_NAME}", "stack rm shop"])
+def test_last_commits_reach_the_target_when_a_database_is_replaced_or_removed(command):
+    """No regular round is due."""
+    with open_cluster(3) as cluster:
+        story = Story(cluster, "1h")
+        story.run(f"volume backup {_NAME}")
+        cluster.wait(30)
+        stopped = []
+        cluster.repeat(0.05, lambda: cluster.list_running(_NAME) or stopped.append(story.now))
+        story.run(command)
+        cluster.wait(30)
+        last = max(time for time in story.postgres.commits.values() if time < stopped[0])
+        (_, end), *_ = story.list_periods()
+        assert datetime.fromisoformat(end).timestamp() >= int(last)
+        story.deploy()
+        story.check_moment(round(last + 0.001, 3))
+
+
+def test_restore_says_that_the_target_is_away_or_takes_no_log(story):
+    """An earlier moment would lose commits."""
+    story.target.capacity_bytes = 0
+    story.cluster.wait(20)
+    moment = story.now - 1
+    assert re.search("could not be stored: .*no space left", story.restore(moment).errors)
+    story.target.capacity_bytes = None
+    with story.target.unmount():
+        errors = story.restore(moment).errors
+    assert ("the backup target is empty or missing" in errors, "--at" in errors) == (True, False)
+    story.check_moment(moment)

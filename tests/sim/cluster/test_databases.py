@@ -2,6 +2,7 @@
 
 import contextlib
 import json
+import re
 from unittest import mock
 
 import pytest
@@ -23,9 +24,9 @@ _STEPS_MAX = 200
 class Shop:
     """A stack whose database is on the worker n2. It counts steps, so as to crash after one."""
 
-    def __init__(self, cluster, features=""):
+    def __init__(self, cluster, features="", workers=1):
         self.cluster, self.player = cluster, Player(cluster)
-        self.player.perform(f"cluster 1 1 {features}")
+        self.player.perform(f"cluster 1 {workers} {features}")
         self.postgres, self.steps, self._trap, self._written = Postgres(cluster), 0, None, 0
         self.postgres.on_step = self._count_step
         cluster.on_change.append(self._see_change)
@@ -299,3 +300,95 @@ def test_commit_upgrades_only_with_the_label():
             push(18, labels)
             cluster.wait(150)
             assert shop.postgres.describe() == [(major, "first")]
+
+
+def test_upgrade_shows_that_it_waits_for_its_image_and_then_fails_for_that():
+    """The registry does not respond."""
+    with open_shop("git") as shop:
+        shop.cluster.features["git"]._registry.outage.begin("hangs", 3000)
+        image = f"{DOMAIN}/postgres:18"
+        shop.deploy(18, flags=f"-d --accept {UPGRADE}", image=image)
+        shop.cluster.wait(25)
+        cause = f"has not started: waiting for the registry {DOMAIN}"
+        assert cause in shop.cluster.run("n1", "service ps shop_db").errors
+        assert cause in shop.cluster.require("n1", "ps -p shop")
+        assert cause in shop.deploy(18, flags="--detach=false", image=image).output
+        shop.cluster.wait(300)
+        (service,) = shop.cluster.committed.services.find("name", "shop_db")
+        assert re.search(f"not be upgraded: .*{DOMAIN}", service.update_status.rollback_cause)
+        assert shop.postgres.describe() == [("15", "first")]
+
+
+def test_version_whose_mount_has_the_other_path_is_refused_whatever_is_accepted():
+    """It would start empty, on the way up and on the way back."""
+    with open_shop() as shop:
+        for major, other, harm in ((18, 15, UPGRADE), (15, 18, RETURN)):
+            for flags in ("-d", f"-d --accept leave-data,{harm}"):
+                errors = shop.deploy(major, flags=flags, volumes=[f"db:{PATHS[other]}"]).errors
+                assert f"mount it at {PATHS[major]}, and accept {harm}" in errors
+                assert "leave-data" not in errors
+            _upgrade(shop)
+            assert shop.settle() == [("18", "first")]
+
+
+class Replicated:
+    """The stack with a replicated volume, which n2 owns and n3 copies."""
+
+    def __init__(self, cluster):
+        self.cluster, self.shop = cluster, Shop(cluster, "replica", workers=2)
+        self.run("stack rm replica")
+        self.run("node update --availability drain n1")
+        self.deploy()
+        cluster.wait(20)
+        self.cluster.run("n1", "volume migrate shop_db n2")
+        cluster.wait(30)
+        self.shop.postgres.may_lose = True
+
+    def run(self, line):
+        """Run a command that has to succeed."""
+        return self.cluster.require("n1", line)
+
+    def deploy(self, major=15, password="first", flags=""):
+        """Deploy the stack, and wait for the outcome."""
+        options = {"size": "256M", "interval": "10m"}
+        volume = {"driver": "replicated", "driver_opts": options}
+        outcome = self.shop.deploy(
+            major, password, f"--detach=false {flags}", volume=volume, deploy={}
+        )
+        assert outcome.code == 0, outcome.errors
+
+
+@pytest.fixture
+def replicated():
+    """A database that has served for a while."""
+    with open_cluster(1) as cluster, mock.patch.object(host, "import_images", import_all_images):
+        yield Replicated(cluster)
+
+
+@pytest.mark.parametrize("is_copied", [False, True])
+def test_fail_over_repeats_an_upgrade_and_a_password_that_the_copy_lacks(replicated, is_copied):
+    """The commits from before them are there."""
+    before = replicated.shop.postgres.acknowledged[:10]
+    if not is_copied:
+        replicated.shop.player.perform("after 0 unplug n3 for 100")
+    replicated.deploy(18, "second", f"--accept {UPGRADE},{PASSWORD}")
+    if is_copied:
+        replicated.run("volume snapshot create shop_db copied")
+        replicated.cluster.wait(10)
+    replicated.shop.player.perform("after 0 unplug n2 for 3000")
+    replicated.cluster.wait(120)
+    replicated.shop.postgres.equip(replicated.cluster.hosts["n3"])
+    replicated.run("volume promote -f shop_db")
+    replicated.cluster.wait(30)
+    assert replicated.shop.postgres.describe() == [("18", "second")]
+    assert replicated.shop.postgres.acknowledged.startswith(before)
+
+
+def test_restored_snapshot_gets_the_present_password(replicated):
+    """The command waits for that. A rollback of the stack brings the former password back."""
+    replicated.run("volume snapshot create shop_db early")
+    replicated.deploy(password="second", flags=f"--accept {PASSWORD}")
+    replicated.run("volume snapshot restore shop_db early")
+    assert replicated.shop.postgres.describe() == [("15", "second")]
+    replicated.run(f"stack rollback --volumes --detach=false --accept {PASSWORD} shop")
+    assert replicated.shop.postgres.describe() == [("15", "first")]

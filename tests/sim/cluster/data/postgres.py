@@ -50,6 +50,9 @@ class _Directory:
             if other.name < self._find_segment(wal.WAL_FOLDER, kept).name:
                 other.unlink()
         self._file.write_text(json.dumps(self.state))
+        # Each stop is an orderly one, and a running server's file is never read.
+        (control := self.path / wal.CONTROL_FILE).parent.mkdir(exist_ok=True)
+        control.write_bytes(wal._CONTROL.pack(7, 1, self.state["position"], self.state["timeline"]))
 
     def _apply(self, number):
         self.state["position"] += _RECORD_BYTES

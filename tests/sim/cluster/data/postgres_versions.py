@@ -45,13 +45,14 @@ class Postgres:
     Attributes:
         on_step: is called before and after each script.
         former: the commits to which a user has agreed to return.
+        may_lose: whether commits may be lost, by a fail-over or a restore.
         is_broken: whether a dump cannot be loaded.
     """
 
     def __init__(self, cluster):
         self._cluster, self._numbers = cluster, itertools.count(1)
         self.acknowledged, self.on_step, self.is_broken = "", lambda: None, False
-        self.former = ""
+        self.former, self.may_lose = "", False
         for host in cluster.hosts.values():
             host.on_start.append(partial(self._start, host))
             self.equip(host)
@@ -95,6 +96,8 @@ class Postgres:
                 rows = _locate(config) / "rows"
                 if self.former and rows.exists() and rows.read_text() == self.former:
                     self.acknowledged, self.former = self.former, ""
+                if self.may_lose and rows.exists():
+                    self.acknowledged = rows.read_text()
                 if not rows.exists() or rows.read_text() != self.acknowledged:
                     self._cluster.violate(f"acknowledged commits are lost: {config.name}")
                     return

@@ -110,6 +110,14 @@ class Target:
         files = self._bucket or read_tree(self._directory)
         return {name: files[name] for name in sorted(files) if re.search(pattern, name)}
 
+    @contextlib.contextmanager
+    def unmount(self):
+        away, bucket = self._directory.rename(self._root / "away"), self._bucket.copy()
+        self._bucket.clear()
+        yield
+        self._bucket.update(bucket)
+        away.rename(self._directory)
+
     def delete(self, name):
         if self._bucket:
             del self._bucket[name]
