@@ -25,8 +25,9 @@ OWN_LOOPS = {
     ],
     "wait for one result, which a caller needs": [
         "backups/backends/outages:run",
+        "backups/shipping:ship_now",
         "backups/work:_ask_node",
-        "backups/work:_plan_replay",
+        "backups/work:_stop_tasks",
         "backups/work:_wait_for_helper",
         "databases/upgrades:_reach",
         "databases/upgrades:_wait",

@@ -3,10 +3,21 @@
 import pytest
 from msgspec.structs import replace
 
+from manager.backups.settings import list_rewrites
+from manager.databases.passwords import end_change
 from proto.databases import upgrades
 from proto.databases.versions import read_server_major, read_version
 from proto.errors import ConflictError
-from proto.objects import ContainerSpec, DatabaseUpgrade, Mount
+from proto.objects import (
+    BackupEntry,
+    BackupSet,
+    BackupTarget,
+    ContainerSpec,
+    DatabaseUpgrade,
+    LogChain,
+    Mount,
+    PasswordChange,
+)
 from proto.services.consequences import Harm
 from tests.unit.access.conftest import with_container
 from tests.unit.volumes.conftest import service
@@ -150,3 +161,20 @@ def test_volume_with_more_than_the_database_is_not_replaced(tmp_path):
         check_replaceable(str(volume), "18/docker")
     with pytest.raises(ConflictError, match="the backup is of PostgreSQL 15"):
         check_same_version(str(tmp_path / "outside"), str(volume))
+
+
+async def test_new_password_reaches_the_record_of_a_volume_with_a_log(world):
+    """The state from which a lost cluster is restored may be older than the change."""
+    await start(world, describe("postgres:17", PGDATA))
+    (task,) = world.view.tasks.find("service_id", world.service("db").id)
+    row = BackupSet(id="set", name="rows", node_id=task.node_id, record="rows.1")
+    row = replace(row, entries=(BackupEntry(id="base"),), chains=(LogChain(id="chain"),))
+
+    def change(tx):
+        tx.create(BackupTarget())
+        tx.create(row)
+        end_change(tx, PasswordChange(id=task.service_id), task)
+
+    await world.store.update(change)
+    assert world.view.table(BackupSet).get("set").password_changed_at
+    assert [job.set_id for job in list_rewrites(world.view)] == ["set"]
