@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from msgspec.structs import replace
 
 from manager.access.caller import caller_of
-from manager.access.places import find_former_collection, stack_collections
+from manager.access.places import find_former_collection, is_foreign_private, stack_collections
 from manager.control.admission import (
     check_deployment_place,
     finish_admission,
@@ -41,7 +41,12 @@ from manager.control.stacks.revisions import (
 )
 from manager.control.stacks.rollouts import begin_rollout, check_on_failure
 from manager.control.stacks.specs import SpecChecks
-from manager.control.stacks.variables import fill_secrets, generate_variables, take_consent
+from manager.control.stacks.variables import (
+    fill_secrets,
+    generate_variables,
+    get_variables,
+    take_consent,
+)
 from manager.store import Store, Transaction, View
 from manager.store.git_sources import cancel_deployment, get_source, list_all_deployments
 from manager.store.stacks.revisions import has_objects, revisions_of
@@ -307,6 +312,13 @@ def _place_stack(tx: Transaction, stack: str, review: Review | None) -> list[str
             f"stack {stack} follows git in collection {source.collection}: move it with swarm "
             "stack move"
         )
+    for path in sorted(set(present) - {target}):
+        # Anybody can take a stack's name first, and would then know or choose its passwords.
+        if is_foreign_private(tx, caller.rights, path) and get_variables(tx, path, stack).version:
+            raise PreconditionError(
+                f"stack {stack} has variables in the private collection {path}: choose another "
+                "name, or take them over with swarm stack move"
+            )
     from manager.control.stacks.moving import people  # noqa: PLC0415 -- only then
     from manager.control.stacks.moving.stack import move_stack  # noqa: PLC0415 -- only then
 

@@ -74,12 +74,9 @@ def get_variables(
 def find_collection(view: View, stack: str) -> str:
     """Return the collection whose variables the caller's deployment gets; "" if it has none."""
     caller, rows = caller_of(view), view.table(StackVariables)
-    rights, places = rights_in(view), stack_collections(view, stack)
     if caller is not None and caller.requested:
-        # A deployment into another collection takes the stack's variables along.
-        requested = parse_collection(caller.requested)
-        is_moving = len(places) == 1 and variables_id(requested, stack) not in rows
-        return places[0] if is_moving and knows_stack(view, stack) else requested
+        return parse_collection(caller.requested)
+    rights, places = rights_in(view), stack_collections(view, stack)
     if not places:
         return find_former_collection(view, rights, stack) or rights.default_collection
     if places == (ROOT,):  # The stack may have followed git before.
@@ -92,12 +89,18 @@ def read_variables(view: View, stack: str, *, for_previews: bool = False) -> Kno
     collection = find_collection(view, stack) if knows_stack(view, stack) else ""
     if not collection or not rights_in(view).knows("stack", collection):
         return KnownVariables()
-    row = get_variables(view, collection, stack, for_previews=for_previews)
+    values, secrets, generated = dict[str, str](), set[str](), list[str]()
+    # A deployment into another collection takes the stack's variables along.
+    present = stack_collections(view, stack)
+    for path in (collection,) if collection in present else (*present, collection):
+        row = get_variables(view, path, stack, for_previews=for_previews)
+        is_shown = reads_collection(view, rights_in(view), path)
+        values |= row.values if is_shown else dict.fromkeys(row.values, HIDDEN)
+        secrets.update(row.secrets)
+        generated += row.generated
     revisions = () if for_previews else revisions_of(view, stack)
     last_used = revisions[0].variables if revisions else ()
-    is_shown = reads_collection(view, rights_in(view), collection)
-    values = row.values if is_shown else dict.fromkeys(row.values, HIDDEN)
-    return KnownVariables(collection, values, tuple(sorted(row.secrets)), last_used, row.generated)
+    return KnownVariables(collection, values, tuple(sorted(secrets)), last_used, tuple(generated))
 
 
 def change_variables(

@@ -6,6 +6,7 @@ from pathlib import Path
 import pytest
 
 from proto.objects import BackupSet, LocalVolume, ReplicatedVolume, ownership_of
+from proto.objects.backups import CLUSTER_SET_ID
 from tests.support.mockregistry import layer
 
 from .client import run_command
@@ -269,10 +270,15 @@ def test_replicated_volumes_and_backups_move():
         tasks = cluster.list_running()
         for stack in ("replica", "backup"):
             cluster.require("n1", f"stack move {stack} {NEW}")
+        states = cluster.committed.table(BackupSet).get(CLUSTER_SET_ID).entries
+        cluster.wait(30)
+        assert cluster.committed.table(BackupSet).get(CLUSTER_SET_ID).entries != states
         cluster.require("n1", "backup-target run")
         assert cluster.list_running() == tasks
         view = cluster.committed
         rows = [*view.table(ReplicatedVolume), *(r for r in view.table(BackupSet) if r.name)]
         assert {row.collection for row in rows} == {NEW}
         assert len(cluster.list("n1", "volume backups backup_data")) > 1
-        tell("backup n1 restore backup_data 0")
+        cluster.require("n1", "volume restore --to copy backup_data")
+        assert cluster.committed.table(LocalVolume).count("name", "copy")
+        assert {row.collection for row in cluster.committed.table(LocalVolume)} == {NEW}

@@ -227,3 +227,14 @@ async def test_leftovers_of_others_attract_no_stack(world):
         await deploy(world, "", deployment())
     await deploy(world, "alice", deployment())
     assert collection_of(world, "app_web") == SHOP
+
+
+async def test_whoever_takes_a_name_first_neither_gets_nor_gives_variables(world):
+    """The administrator names a collection, and knows nothing of Bob's stack."""
+    private = "/Shared/Private/bob"
+    await deploy(world, "bob", deployment(), private)
+    await set_variable(world, "", SHOP)
+    assert get_variables(world.view, private, "app").values == {}
+    await set_variable(world, "bob", private)
+    with pytest.raises(PreconditionError, match="has variables in the private collection"):
+        await deploy(world, "", deployment(), SHOP)

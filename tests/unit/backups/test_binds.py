@@ -246,3 +246,13 @@ def test_trial_ships_no_logs(story):
     story.put(Service(id="db", spec=spec, spec_version=1))
     story.put(replace(get_keys(story.view), is_isolated=True))
     assert find_start_wait(story.view, "db", story.now) is None
+
+
+def test_restored_state_gets_data_that_was_moved_after_its_backup(story):
+    """In the record's collection, the state's service could not use it."""
+    _deploy(story, pin(_spec({}), "node.hostname==w1"))
+    story.add_backup(_update_sets(story)[0].id)
+    (row,) = (row for row in story.view.table(BackupSet) if row.entries)
+    record = replace(row, collection=SHOP, version=story.view.version + 1)
+    view, _, _ = plan_recovery(story.view, [record], TARGET, (), "new", story.now)
+    assert view.table(BackupSet).get(row.id).collection == "/"

@@ -40,7 +40,7 @@ async def test_secret_variable_feeds_a_secret_and_is_never_returned(world):
     await deploy(world, "alice", FED)
     secret = world.control.secrets.get("app_key")
     assert content_of(world.view, secret.id, secret.content) == b"sesame"
-    assert read(world, "alice") == (SHOP, {"TITLE": "Shop"}, ("KEY",), ("KEY",))
+    assert read(world, "alice") == (SHOP, {"TITLE": "Shop"}, ("KEY",), ("KEY",), ())
     assert "sesame" not in repr(list(world.view.table(StackVariables)))
     await deploy(world, "alice", deployment(env=("A=1",)))
     assert read(world, "alice").last_used == ()
