@@ -233,7 +233,7 @@ def _merge_records(tx: Transaction, records: Sequence[BackupSet]) -> None:
             base = known if known.version > record.version else match_users(tx, record)
             if known.is_present and not base.is_present and list_services(tx, known):
                 base = known  # The services of this state still need a volume that was removed.
-            if list_services(tx, known):  # They may have been moved since, with the volume.
+            if known.is_bind or list_services(tx, known):  # Their stack may have moved since.
                 base = replace(base, collection=known.collection)
             fields = {name: getattr(record, name) for name in _RECORDED_FIELDS}
             tx.update(replace(base, version=known.version, **fields))

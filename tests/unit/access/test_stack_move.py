@@ -125,7 +125,9 @@ async def test_user_cannot_move_what_they_could_not_deploy(world):
     await deploy(world, "", deployment(mounts=HOST_ROOT), SHOP)
     with pytest.raises(DeniedError, match=r"host\.access"):
         await move(world)
+    await add(world, BackupSet(id="set", name="/", node_id="w1", collection=SHOP))
     (warning,) = (await move(world, "")).warnings
+    assert world.view.table(BackupSet).get("set").collection == BANK
     assert warning.startswith("alice, bob cannot deploy")
     assert warning.endswith("host.access")
 

@@ -252,7 +252,7 @@ def test_restored_state_gets_data_that_was_moved_after_its_backup(story):
     """In the record's collection, the state's service could not use it."""
     _deploy(story, pin(_spec({}), "node.hostname==w1"))
     story.add_backup(_update_sets(story)[0].id)
-    (row,) = (row for row in story.view.table(BackupSet) if row.entries)
+    cluster, row = sorted(story.view.table(BackupSet), key=lambda row: row.name)
     record = replace(row, collection=SHOP, version=story.view.version + 1)
-    view, _, _ = plan_recovery(story.view, [record], TARGET, (), "new", story.now)
+    view, _, _ = plan_recovery(story.view, [cluster, record], TARGET, (), "new", story.now)
     assert view.table(BackupSet).get(row.id).collection == "/"

@@ -37,6 +37,7 @@ from proto.objects import (
 from proto.objects.backups import CLUSTER_SET_ID, RESTORE
 from proto.objects.replication import RUNNING
 from proto.parsing.names import NAMESPACE_LABEL
+from proto.volumes.bindlabels import normalize_path
 from proto.volumes.copies import name_place
 
 
@@ -216,13 +217,17 @@ def _move_backups(tx: Transaction, row: BackupSet, target: str) -> None:
 
 def _move_path_backups(tx: Transaction, move: Move) -> None:
     """Also have the state backed up, or its restore would return the stack to its former owners."""
-    own = {service.id for service in move.services}
+    paths = _list_paths(move.services) - _list_paths(move.list_outsiders(tx))
     for row in list(tx.table(BackupSet)) if move.sources else ():
-        users = {user.service_id for user in row.users}
         if row.id == CLUSTER_SET_ID and tx.feature_level == FEATURE_LEVEL:
             tx.update(replace(row, access_digest="moved"))
-        elif row.is_bind and row.collection in move.sources and users and users <= own:
+        elif row.name in paths and row.collection in move.sources:
             _move_backups(tx, row, move.target)
+
+
+def _list_paths(services: Iterable[Service]) -> set[str]:
+    mounts = (mount for service in services for mount in service.spec.task.container.mounts)
+    return {normalize_path(mount.source) for mount in mounts if mount.type == "bind"}
 
 
 def _keep_access(tx: Transaction, service: Service, pair: tuple[str, str]) -> None:
