@@ -308,7 +308,12 @@ def world(tmp_path_factory):
 def is_empty(status, text):
     """Tell whether a response is an empty list. The referrers API may not return a 404."""
     no_project = msgspec.json.encode(WireStoredProject(feature_level=FEATURE_LEVEL)).decode()
-    endings = ("[]", '"manifests":[]}', '[],"LastUsed":[],"RefusesHarm":true}', no_project)
+    endings = (
+        "[]",
+        '"manifests":[]}',
+        '[],"LastUsed":[],"RefusesHarm":true,"Generated":[]}',
+        no_project,
+    )
     return status == 200 and text.endswith(endings)
 
 

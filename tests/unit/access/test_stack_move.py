@@ -23,6 +23,7 @@ from proto.objects import (
     Mount,
     ReplicatedJobMode,
     StackSource,
+    TrustPolicy,
     VolumeBinding,
     ownership_of,
 )
@@ -240,3 +241,12 @@ async def test_whoever_takes_a_name_first_neither_gets_nor_gives_variables(world
     await set_variable(world, "bob", private)
     with pytest.raises(PreconditionError, match="has variables in the private collection"):
         await deploy(world, "", deployment(), SHOP)
+
+
+async def test_image_policy_of_the_target_applies(world):
+    """Without the answer to its query, the move is not made."""
+    await deploy(world, "alice", deployment())
+    await add(world, TrustPolicy(id=f"signature:{BANK}", collection=BANK, keys=("key",)))
+    with pytest.raises(PreconditionError, match="image"):
+        await move(world)
+    assert collection_of(world, "app_web") == SHOP
