@@ -14,7 +14,7 @@ from cli.files.contentfile import STDIN, read_content, read_stream
 from cli.parsing.flags import Flag, Flags
 from cli.parsing.keyvalues import as_mapping, label
 from cli.program import Console, Spec
-from proto.services.choices import VERSIONS_KEPT, has_swap
+from proto.services.choices import VERSIONS_KEPT
 
 Run = Callable[[Console, Flags, list[str]], None]
 
@@ -98,26 +98,6 @@ def _inspect(noun: str) -> Run:
     return inspect
 
 
-def _list_paused_users(console: Console, noun: str, name_or_id: str) -> list[str]:
-    """Return the services that get new content only when their update goes on."""
-    kind, names = noun.title(), []
-    for service in console.engine.get("/services"):
-        spec, state = service["Spec"], service.get("UpdateStatus", {}).get("State", "")
-        if state.endswith("paused") and not has_swap(spec.get("Labels") or {}):
-            used = spec["TaskTemplate"].get("ContainerSpec", {}).get(f"{kind}s") or ()
-            if any(name_or_id in {file[f"{kind}ID"], file[f"{kind}Name"]} for file in used):
-                names.append(spec["Name"])
-    return names
-
-
-def _warn_of_old_content(console: Console, noun: str, services: list[str]) -> None:
-    for name in services:
-        console.warn(
-            f"WARNING: the update of service {name} is paused, so its tasks keep the old {noun}; "
-            "resume the update or roll it back"
-        )
-
-
 def _update(noun: str) -> Run:
     def update(console: Console, flags: Flags, arguments: list[str]) -> None:
         name, *sources = arguments
@@ -134,9 +114,8 @@ def _update(noun: str) -> Run:
         removed = set(flags.many("label-rm"))
         spec["Labels"] = {key: value for key, value in labels.items() if key not in removed}
         version = {"version": str(file["Version"]["Index"])}
-        paused = _list_paused_users(console, noun, file["ID"]) if sources else []
-        console.engine.post(f"/{noun}s/{file['ID']}/update", spec, query=version)
-        _warn_of_old_content(console, noun, paused)
+        answer = console.engine.post(f"/{noun}s/{file['ID']}/update", spec, query=version)
+        common.print_warnings(console, answer)
         console.line(name)
 
     return update
@@ -146,9 +125,8 @@ def _roll_back(noun: str) -> Run:
     def roll_back(console: Console, _flags: Flags, arguments: list[str]) -> None:
         (name,) = arguments
         path = f"/{noun}s/{quoted(name)}"
-        paused = _list_paused_users(console, noun, name)
-        console.engine.post(f"{path}/update", {}, query={"rollback": "previous"})
-        _warn_of_old_content(console, noun, paused)
+        answer = console.engine.post(f"{path}/update", {}, query={"rollback": "previous"})
+        common.print_warnings(console, answer)
         console.line(name)
 
     return roll_back

@@ -140,6 +140,11 @@ def json_response(value: Any, status: int = 200) -> web.Response:
     )
 
 
+def warned_response(warnings: list[str]) -> web.Response:
+    """Answer a change; the body is empty, as in Docker, unless there are warnings."""
+    return json_response({"Warnings": warnings}) if warnings else web.Response()
+
+
 def flag(request: web.Request, name: str) -> bool:
     """Read a boolean parameter. As in the Engine, all values but 0, false, no and "" are true."""
     return flag_in(request.query, name)

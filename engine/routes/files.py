@@ -31,13 +31,18 @@ from engine.http.requests import (
     json_response,
     once_per_request,
     version_of,
+    warned_response,
 )
 from engine.listing.filters import FILE_FILTERS, parse_filters, select_files
 from engine.listing.lists import list_response
 from engine.schema.write import to_json
 from gotext.timestamps import rfc3339
+from manager.control.files.control import list_file_users
+from manager.control.references import names_of
 from proto.errors import NotFoundError, SequenceConflictError
 from proto.objects import Config, File, FileSpec, Secret
+from proto.objects.files import contents_of
+from proto.services.choices import has_swap
 
 if TYPE_CHECKING:
     from manager.control.files.control import FileControl
@@ -115,9 +120,29 @@ def _inspect(part: Part) -> Handler:
             for one in files.versions(found.id)
         ]
         # Not in Docker's API either: the contents to which `rollback` can go back.
-        return json_response(_to_json(files, found) | {"ContentVersions": versions})
+        members = _to_json(files, found) | {"ContentVersions": versions}
+        if flag(request, "usedBy"):
+            view = backend_of(request).control().view()
+            members["UsedBy"] = names_of(view, list_file_users(view, found))
+        return json_response(members)
 
     return inspect
+
+
+def _warn_of_paused(request: web.Request, noun: str, row: File) -> list[str]:
+    """Name the services that get a file's new content only when their update goes on."""
+    view = backend_of(request).control().view()
+    paused = (
+        service
+        for service in view.services
+        if service.update_status and service.update_status.state.name.endswith("PAUSED")
+        if row.id in contents_of(service.spec) and not has_swap(service.spec.labels)
+    )
+    return [
+        f"the update of service {name} is paused, so its tasks keep the old {noun}; resume the "
+        "update or roll it back"
+        for name in names_of(view, paused)
+    ]
 
 
 def _update(part: Part, noun: str) -> Handler:
@@ -125,14 +150,16 @@ def _update(part: Part, noun: str) -> Handler:
         """Change the labels or the content, or restore the previous content."""
         files, reference = part(request), request.match_info["id"]
         if request.query.get("rollback"):
+            warnings = _warn_of_paused(request, noun, files.get(reference))
             await files.roll_back(reference)
-            return web.Response()
+            return warned_response(warnings)
         if flag(request, "compare"):
             # This changes nothing: clients cannot read a secret, but have to know if it differs.
             spec = await _spec_in(request)
             return json_response({"IsSame": files.has_content(reference, spec.data)})
         version = version_of(request, noun)
         spec = await _spec_in(request)
+        warnings = _warn_of_paused(request, noun, files.get(reference)) if spec.data else []
         try:
             # Docker's client has no command that updates a file, apart from `stack deploy`.
             is_deployment = request.headers.get("User-Agent", "").startswith("Docker-Client/")
@@ -144,7 +171,7 @@ def _update(part: Part, noun: str) -> Handler:
             await files.finish(found.id)
             is_wanted = found.spec.labels == spec.labels and files.has_content(found.id, spec.data)
             settle_update(error, given=version, committed=found.version, is_wanted=is_wanted)
-        return web.Response()
+        return warned_response(warnings)
 
     return update
 

@@ -56,11 +56,17 @@ class UpdateResult(TypedDict):
     Warnings: list[str] | None
 
 
+class _ContentVersion(TypedDict):
+    Version: int
+
+
 class StoredFile(_ClusterObject):
-    """`GET /secrets/{id}` and `GET /configs/{id}`."""
+    """`GET /secrets/{id}` and `GET /configs/{id}`. `usedBy=1` names the services that need it."""
 
     Spec: FileSpec
     ContentVersion: int
+    ContentVersions: NotRequired[list[_ContentVersion]]
+    UsedBy: NotRequired[list[str]]
 
 
 class _NodePlatform(TypedDict):
@@ -84,6 +90,7 @@ class _NodeStatus(TypedDict):
     State: str
     Addr: NotRequired[str]
     Message: NotRequired[str]
+    RebootNeeded: NotRequired[str]
 
 
 class _ManagerStatus(TypedDict):

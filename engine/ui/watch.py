@@ -172,6 +172,7 @@ class _Feed:
         def convert(node: Node) -> object:
             members, amounts = node_to_json(node), self._nodes[node.id][1]
             del members["Description"]["TLSInfo"]
+            members["Collection"] = node_resource(node).collection
             return members if amounts is None else members | {"Reserved": amounts}
 
         changed = [pair[0] for key, pair in self._nodes.items() if known.get(key) != pair]

@@ -54,7 +54,7 @@ class Tab:
 
     def __init__(self, browser, origin, **options):
         options = {"viewport": DESKTOP, "reduced_motion": "reduce", **options}
-        self.origin, self.errors = origin, []
+        self.origin, self.errors, self.warnings = origin, [], ""
         self.context = browser.new_context(ignore_https_errors=True, **options)
         self.context.set_default_timeout(DEADLINE_MS)
         self.page = self.context.new_page()
@@ -128,11 +128,33 @@ class Tab:
                 field.fill(value)
 
     def submit(self):
-        """Confirm the open dialog and wait until it has closed. Return its CLI command."""
+        """Confirm the open dialog and wait until it has closed. Return its CLI command.
+
+        A result with warnings is dismissed, and `warnings` has their text.
+        """
         command = self.dialog.locator(".command code").last.inner_text()
         self.dialog.locator("button[type=submit]").click()
-        self.page.locator("dialog:not(:has([role=alert]))").wait_for(state="detached")
+        self.page.locator("dialog:not(:has([role=alert], .outcome))").wait_for(state="detached")
+        self.warnings = "".join(self.dialog.locator(".outcome .notice.warn").all_inner_texts())
+        if self.warnings:
+            self.dialog.get_by_role("button", name="Done").click()
+            self.dialog.wait_for(state="detached")
         assert self.dialog.get_by_role("alert").all_inner_texts() == []
+        return command
+
+    def refusal(self):
+        """Confirm the open dialog, and return the error or question with which it stays open."""
+        self.dialog.locator("button[type=submit]").click()
+        return self.dialog.get_by_role("alert").inner_text()
+
+    def accept(self):
+        """Confirm a dialog that shows a harm. Return its CLI command."""
+        expect(self.dialog.locator("button[type=submit]")).to_contain_text("anyway")
+        command = self.dialog.locator(".command code").last.inner_text()
+        self.dialog.locator("button[type=submit]").click()
+        self.page.locator("dialog form").wait_for(state="detached")
+        if self.dialog.count():
+            self.dialog.get_by_role("button", name="Done").click()
         return command
 
     def act(self, button, values=None):

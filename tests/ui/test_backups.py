@@ -32,8 +32,7 @@ def restore_over_copy(alice, backup):
     alice.fill({"To another volume": "copy"})
     alice.dialog.locator("button[type=submit]").click()
     expect(alice.dialog.get_by_role("alert")).to_contain_text("olume copy exists on m1")
-    alice.fill({"Replace that volume's content if it exists": True})
-    assert alice.submit() == f"swarm volume restore --id {backup} --to copy --force orders"
+    assert alice.accept() == f"swarm volume restore --id {backup} --to copy orders --force"
     expect(alice.row("copy-before-")).to_contain_text("Done")
 
 
@@ -135,7 +134,7 @@ def test_restore_dialog_offers_a_time_if_the_volume_has_a_log(site, admin, tmp_p
     admin.button(f"Restore {backup['ID'][:12]}").click()
     admin.dialog.get_by_label("Time").fill("2098-06-15T14:02:03")
     expect(admin.dialog).to_contain_text(re.compile(r"volume restore --at 2098-06-1.T..:..:03"))
-    with admin.page.expect_request("**/volumes/restore") as sent:
+    with admin.page.expect_request("**/volumes/restore?*") as sent:
         admin.dialog.get_by_role("button", name="Restore", exact=True).click()
     seconds = admin.page.evaluate("new Date(2098, 5, 15, 14, 2, 3).getTime() / 1000")
     body = sent.value.post_data_json

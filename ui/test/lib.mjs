@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
 import { test } from "node:test";
 import { decodeText, encodeText } from "../src/lib/base64";
-import { cli, flag } from "../src/lib/command";
+import { cli, flag, nameFields } from "../src/lib/command";
 import { planDiff, specDiff } from "../src/lib/diff";
 import { bytes, relativeTime, shortImage } from "../src/lib/format";
 import { matcher, sortBy, visibleRange } from "../src/lib/lists";
@@ -48,7 +48,7 @@ test("formats", () => {
   assert.deepEqual([0, 1023, 1536, 2 ** 30].map(bytes), ["0 B", "1023 B", "1.5 KiB", "1 GiB"]);
   assert.deepEqual(
     [0, 7_200_000].map((ms) => relativeTime(ms, 60_000)),
-    ["1 minute ago", "in 1 hour"],
+    ["1 minute ago", "in 2 hours"],
   );
   assert.deepEqual(["a:1@sha256:ab", "h:5000/a@sha256:ab"].map(shortImage), [
     "a:1",
@@ -83,4 +83,12 @@ test("a difference has only what has changed", () => {
     "-old is added",
     "Data: changed",
   ]);
+});
+
+test("errors name fields instead of flags, except in commands", () => {
+  const fields = { to: { label: "Target" } };
+  assert.equal(
+    nameFields("name it with --to, or add --force; run swarm volume restore --to x", fields),
+    "name it with “Target”, or add --force; run swarm volume restore --to x",
+  );
 });

@@ -13,7 +13,7 @@ from engine.consistency.repeats import is_gone, settle_removal, settle_update
 from engine.convert.consequences import read_node_consent
 from engine.convert.node import node_spec_of, node_to_json
 from engine.gate.nodes import NODE, node_ref, node_resource
-from engine.gate.route import Body, Consistency, Place, Route
+from engine.gate.route import Body, Consistency, Doc, Place, Route
 from engine.gate.targets import (
     listed,
     resource_of,
@@ -21,6 +21,7 @@ from engine.gate.targets import (
 )
 from engine.gate.visibility import visibility_of
 from engine.http.requests import (
+    CLOCK,
     attempt_of,
     backend_of,
     flag,
@@ -28,10 +29,12 @@ from engine.http.requests import (
     json_response,
     once_per_request,
     version_of,
+    warned_response,
 )
 from engine.listing.filters import NODE_FILTERS, parse_filters, select_nodes
 from engine.listing.lists import list_response
 from engine.routes.cluster.hidden_nodes import outline_nodes
+from engine.schema.responses import UpdateResult
 from manager.allocator.collisions import with_collisions
 from proto.errors import NotFoundError, SequenceConflictError
 from proto.objects import Node, NodeSpec
@@ -114,7 +117,7 @@ async def update(request: web.Request) -> web.StreamResponse:
             committed=found.asked_version,
             is_wanted=found.spec == spec,
         )
-    return _answer(warnings)
+    return warned_response(warnings)
 
 
 async def remove(request: web.Request) -> web.StreamResponse:
@@ -128,12 +131,14 @@ async def remove(request: web.Request) -> web.StreamResponse:
         if not attempt_of(request).is_repeat:
             raise
         settle_removal(is_committed=is_gone(control.nodes.get, reference))
-    return _answer(warnings)
+    return warned_response(warnings)
 
 
-def _answer(warnings: list[str]) -> web.StreamResponse:
-    """Answer a change; the body is empty, as in Docker, unless it evicts tasks."""
-    return json_response({"Warnings": warnings}) if warnings else web.Response()
+async def plan_removal(request: web.Request) -> web.StreamResponse:
+    """Say which services would lose tasks or data with a node."""
+    reference = node_ref(request, request.match_info["id"])
+    nodes = backend_of(request).control().nodes
+    return json_response({"Warnings": nodes.plan_removal(reference, request.app[CLOCK].wall())})
 
 
 ROUTES = (
@@ -170,6 +175,15 @@ ROUTES = (
         body=Body(_spec_in),
         audit_details=_audit_details,
         audited_query=("force",),
+    ),
+    Route(
+        "GET",
+        "/nodes/v1/{id}/removal",
+        plan_removal,
+        "node.remove",
+        NODE,
+        consistency=Consistency.FRESH,
+        doc=Doc("List the warnings that the removal of a node would give.", response=UpdateResult),
     ),
     Route(
         "DELETE",

@@ -124,6 +124,13 @@ class NodeControl:
 
         return await self._store.update(change)
 
+    def plan_removal(self, ref: str, now: float) -> list[str]:
+        """Return the warnings of `remove`, without a change."""
+        draft = Transaction(self._store.view(), now)
+        node = find_node(draft, ref)
+        _follow_moved_volumes(draft, node)
+        return warn_of_removal(draft, node)
+
     async def remove(self, ref: str, *, force: bool) -> list[str]:
         """Remove a node; other nodes then get its tasks.
 

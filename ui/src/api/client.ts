@@ -2,6 +2,7 @@
 
 import { signal } from "@preact/signals";
 import type { Consequence } from "@/api/wire";
+import { formatHarms, getChange } from "./change";
 
 export type Query = Record<string, string | number | boolean | object | undefined>;
 
@@ -27,6 +28,14 @@ export class ApiError extends Error {
   get isTemporary(): boolean {
     return [0, 429, 502, 503, 504].includes(this.status);
   }
+}
+
+/** Has the open dialog ask about a harm that the API does not check, unless that is accepted. */
+export function askFirst(Harm: string, messages: readonly string[]): void {
+  const accepted = getChange()?.accepted.map(({ Message }) => Message) ?? [];
+  const open = messages.filter((message) => !accepted.includes(message));
+  const questions = open.map((Message) => ({ Harm, Message, IsQuestion: true }));
+  if (open.length) throw new ApiError(409, open.join("\n"), questions);
 }
 
 /** Whether an error says that an object does not exist. */
@@ -60,7 +69,9 @@ export function withQuery(path: string, query: Query = {}): string {
 
 /** Returns a successful response, for streams and downloads. Throws `ApiError` otherwise. */
 export async function request(method: string, path: string, options: Options = {}) {
-  const { query, body, signal } = options;
+  const { body, signal } = options;
+  const consent = method !== "GET" && { ask: true, accept: formatHarms(getChange()?.accepted) };
+  const query = { ...consent, ...options.query };
   const headers = new Headers();
   if (csrfToken()) headers.set("Swarm-CSRF-Token", csrfToken());
   const isJson = body !== undefined && !(body instanceof Blob);
@@ -85,8 +96,13 @@ async function readError(response: Response): Promise<ApiError> {
 }
 
 async function json<T>(method: string, path: string, options: Options): Promise<T> {
+  const change = method === "GET" ? undefined : getChange();
   const text = await (await request(method, path, options)).text();
-  return text ? JSON.parse(text) : (undefined as T);
+  const answer = text ? JSON.parse(text) : undefined;
+  // The findings about a compose file are objects, and belong to its lines.
+  for (const warning of answer?.Warnings ?? [])
+    if (typeof warning === "string") change?.warnings.add(warning);
+  return answer;
 }
 
 export function get<T>(path: string, options: Options = {}): Promise<T> {

@@ -395,6 +395,10 @@ export interface ContainerState {
   StartedAt: string;
 }
 
+export interface ContentVersion {
+  Version: number;
+}
+
 export interface Converted {
   Problems: Problem[];
   Warnings: Problem[];
@@ -939,6 +943,7 @@ export interface NodeStatus {
   State: string;
   Addr?: string;
   Message?: string;
+  RebootNeeded?: string;
 }
 
 export interface ObjectVersion {
@@ -1543,6 +1548,8 @@ export interface StoredFile {
   UpdatedAt: string;
   Spec: FileSpec;
   ContentVersion: number;
+  ContentVersions?: ContentVersion[];
+  UsedBy?: string[];
 }
 
 export interface StoredImage {

@@ -1,10 +1,12 @@
 import { useId } from "preact/hooks";
+import { encodeBytes } from "@/lib/base64";
 import type { Option } from "./Filters";
+import { reportFailure } from "./Toasts";
 
 export interface FieldSpec {
   label: string;
-  /** By default text, or a list if there are `options`. A checkbox has the value "on" or "". */
-  kind?: "number" | "password" | "lines" | "checkbox" | "time";
+  /** By default text, or a list if there are `options`. A checkbox has the value "on" or "", and a file its content in Base64. */
+  kind?: "number" | "password" | "lines" | "checkbox" | "time" | "file";
   options?: readonly Option[];
   /** Values that a text field offers; others can be typed. */
   suggestions?: readonly string[];
@@ -38,6 +40,15 @@ function Control(props: Props & { id: string }) {
   if (kind === "checkbox") {
     const toggle = () => onChange(value ? "" : "on");
     return <input {...shared} type="checkbox" checked={Boolean(value)} onChange={toggle} />;
+  }
+  if (kind === "file") {
+    const read = reportFailure(async (file?: File) => {
+      onChange("");
+      if (file) onChange(encodeBytes(new Uint8Array(await file.arrayBuffer())));
+    });
+    return (
+      <input {...shared} type="file" onChange={(event) => read(event.currentTarget.files?.[0])} />
+    );
   }
   if (props.options) {
     return (

@@ -1,11 +1,12 @@
-// Every change goes through this dialog: its form, what it affects, and its CLI command.
+// Every change goes through this dialog: its form, its CLI command, and what the API says about it.
 
 import type { ComponentChildren } from "preact";
 import { useEffect, useRef, useState } from "preact/hooks";
+import { formatHarms, runChange } from "@/api/change";
 import { ApiError } from "@/api/client";
-import { withAccepted } from "@/api/consent";
 import type { Consequence } from "@/api/wire";
-import { grouped, messageOf } from "@/lib/format";
+import { nameFields } from "@/lib/command";
+import { capitalize, grouped, messageOf } from "@/lib/format";
 import { reportChange } from "@/live/changes";
 import { Button } from "./Button";
 import { Command } from "./Code";
@@ -23,16 +24,21 @@ export interface Action<K extends string = never> {
   description?: ComponentChildren;
   danger?: boolean;
   wide?: boolean;
+  /** A field that is named like a flag takes that flag's place in errors. */
   fields?: Record<K, FieldSpec>;
+  /** The result of a dry run. It is shown before the button, which accepts its harms. */
+  plan?: { Warnings?: readonly string[] | null; Consequences?: readonly Consequence[] };
   /** The objects that are removed, stopped or changed with it. */
   affects?: readonly string[];
   /** More content, below the fields. It may have fields of its own, which `set` their values. */
   preview?: (values: Record<K, string>, set: (name: K, value: string) => void) => ComponentChildren;
   command: (values: Record<K, string>) => string;
+  /** The flag with which the command accepts harm, if that is not `--accept`. */
+  acceptFlag?: string;
   /**
    * Sends the requests. A text that it returns is shown as a toast. An element replaces the form,
-   * for a result that is shown only once. An error keeps the form open. It may also open the
-   * action of a next step.
+   * for a result that is shown only once. So do the responses' warnings. An error keeps the form
+   * open. It may also open the action of a next step.
    */
   run: (values: Record<K, string>) => Promise<ComponentChildren>;
 }
@@ -50,11 +56,14 @@ function ActionDialog<K extends string>({ action }: { action: Action<K> }) {
     isBusy?: boolean;
     error?: string;
     result?: ComponentChildren;
+    warnings?: readonly string[];
   }>({});
+  const planned = action.plan?.Consequences ?? [];
+  const foreseen = action.plan?.Warnings ?? [];
   // What the manager has found about these values. Submitting them again accepts it.
-  const [harms, setHarms] = useState<readonly Consequence[]>([]);
+  const [harms, setHarms] = useState(planned);
   const set = (name: K, value: string) => {
-    setHarms([]);
+    setHarms(planned);
     setValues((old) => ({ ...old, [name]: value }));
   };
   const isOpen = useRef(true);
@@ -69,27 +78,39 @@ function ActionDialog<K extends string>({ action }: { action: Action<K> }) {
     event.preventDefault();
     if (state.isBusy) return;
     setState({ isBusy: true });
+    const [number, change] = [opened, { accepted: harms, warnings: new Set<string>() }];
+    const isShown = () => isOpen.current && number === opened;
+    const listNew = () => [...change.warnings].filter((warning) => !foreseen.includes(warning));
     try {
-      const number = opened;
-      const result = await withAccepted(harms, () => action.run(values));
-      if (typeof result === "string") toast(result);
-      if (result && typeof result === "object") setState({ result });
-      else if (isOpen.current && number === opened) closeDialog();
+      const result = await runChange(change, () => action.run(values));
+      const [warnings, text] = [listNew(), typeof result === "string" ? result : ""];
+      if (isShown() && result && !text) setState({ result, warnings });
+      else if (isShown() && warnings.length)
+        setState({ result: <p>{text || "The change is made."}</p>, warnings });
+      else {
+        if (text) toast(text);
+        if (isShown()) closeDialog();
+      }
     } catch (error) {
-      const found = error instanceof ApiError ? error.consequences : [];
-      if (isOpen.current && found.length) {
-        setHarms([...harms, ...found]);
-        setState({});
-      } else if (isOpen.current) setState({ error: messageOf(error) });
-      else toast(`${action.title}: ${messageOf(error)}`, "bad");
+      const all = error instanceof ApiError ? error.consequences : [];
+      // A harm that was accepted, and is refused again, cannot be accepted.
+      const found = all.filter(({ Message }) => !isAmong(harms, Message));
+      const text = nameFields(messageOf(error), action.fields ?? {});
+      if (!isShown()) toast(`${action.title}: ${text}`, "bad");
+      else setState({ error: found.length ? undefined : text, warnings: listNew() });
+      setHarms([...harms, ...found]);
     }
+    if (!isShown()) for (const warning of listNew()) toast(capitalize(warning), "warn");
     reportChange();
   }
 
   if (state.result) {
     return (
       <Dialog title={action.title} wide={action.wide}>
-        <div class="dialog-body">{state.result}</div>
+        <div class="dialog-body outcome">
+          {state.result}
+          <Warnings texts={state.warnings} />
+        </div>
         <footer>
           <Button kind="primary" onClick={closeDialog}>
             Done
@@ -98,6 +119,9 @@ function ActionDialog<K extends string>({ action }: { action: Action<K> }) {
       </Dialog>
     );
   }
+  const acceptance = harms.length
+    ? ` ${action.acceptFlag ?? `--accept ${formatHarms(harms)}`}`
+    : "";
   return (
     <Dialog title={action.title} wide={action.wide}>
       <form onSubmit={submit}>
@@ -113,9 +137,12 @@ function ActionDialog<K extends string>({ action }: { action: Action<K> }) {
           ))}
           {action.affects && <Affected names={action.affects} />}
           {action.preview?.(values, set)}
+          <Warnings
+            texts={[...foreseen.filter((text) => !isAmong(harms, text)), ...(state.warnings ?? [])]}
+          />
           <div class="field">
             <span class="caption">On the command line</span>
-            <Command text={action.command(values)} />
+            <Command text={action.command(values) + acceptance} />
           </div>
           {harms.length > 0 && (
             <Failure key={harms.length} text={harms.map(({ Message }) => Message).join("\n")} />
@@ -136,6 +163,13 @@ function ActionDialog<K extends string>({ action }: { action: Action<K> }) {
       </form>
     </Dialog>
   );
+}
+
+const isAmong = (harms: readonly Consequence[], text: string) =>
+  harms.some(({ Message }) => Message === text);
+
+function Warnings({ texts = [] }: { texts?: readonly string[] }) {
+  return texts.length ? <Notice tone="warn">{texts.map(capitalize).join("\n")}</Notice> : null;
 }
 
 /** The end of a long form may be out of view. */

@@ -1,10 +1,10 @@
 // Text as the API carries the contents of secrets and configs. Pure.
 
-export function encodeText(text: string): string {
-  return btoa(
-    Array.from(new TextEncoder().encode(text), (byte) => String.fromCharCode(byte)).join(""),
-  );
+export function encodeBytes(bytes: Uint8Array): string {
+  return btoa(Array.from(bytes, (byte) => String.fromCharCode(byte)).join(""));
 }
+
+export const encodeText = (text: string) => encodeBytes(new TextEncoder().encode(text));
 
 /** Returns undefined if the data is not UTF-8. */
 export function decodeText(data: string): string | undefined {

@@ -20,3 +20,10 @@ export function cli(subcommand: string, ...words: Word[]): string {
 export function flag(name: string, value: string | readonly string[] | undefined): string[] {
   return [value ?? []].flat().flatMap((item) => (item ? [`--${name}`, item] : []));
 }
+
+/** Replaces flags in an error by the labels of the form's fields, except within a command. */
+export function nameFields(message: string, fields: Record<string, { label: string }>): string {
+  return message.replace(/\bswarm [^;\n]*|(?<= )--([a-z-]+)/g, (text, name = "") =>
+    Object.hasOwn(fields, name) ? `“${fields[name]?.label}”` : text,
+  );
+}

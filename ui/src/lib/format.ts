@@ -31,7 +31,7 @@ export function relativeTime(timeMs: number, nowMs: number): string {
   const seconds = Math.abs(nowMs - timeMs) / 1000;
   const unit = TIME_UNITS.find(([size]) => seconds >= size);
   if (!unit) return "just now";
-  const span = plural(Math.floor(seconds / unit[0]), unit[1]);
+  const span = plural((timeMs > nowMs ? Math.round : Math.floor)(seconds / unit[0]), unit[1]);
   return timeMs > nowMs ? `in ${span}` : `${span} ago`;
 }
 

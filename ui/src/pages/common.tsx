@@ -11,7 +11,7 @@ import { Empty } from "@/components/Empty";
 import type { FieldSpec } from "@/components/Field";
 import { Loaded, Loading, Notice } from "@/components/Notice";
 import { type Link, Page } from "@/components/Page";
-import { nodeName, nodes, nodesById } from "@/live/store";
+import { nodeName, nodes, nodesById, services } from "@/live/store";
 import { navigate, pathname } from "@/router/location";
 import { href } from "@/router/match";
 
@@ -84,23 +84,33 @@ export async function servicesUsing(uses: (spec: ServiceSpec) => unknown): Promi
     .map(({ Spec }) => `Service ${Spec.Name}, which uses it`);
 }
 
+/** The API has a phrase in place of the services that the user may not see. */
+export function ServiceLinks({ names }: { names: readonly string[] }) {
+  return (
+    <div class="row">
+      {[...names].sort().map((name) =>
+        services.value.some(({ Name }) => Name === name) ? (
+          <Button key={name} small href={href`/services/${name}`}>
+            {name}
+          </Button>
+        ) : (
+          <span key={name}>{name}</span>
+        ),
+      )}
+      {!names.length && <span class="muted">No service uses it.</span>}
+    </div>
+  );
+}
+
 export function UsedBy({ uses }: { uses: (spec: ServiceSpec) => unknown }) {
   return (
     <Card title="Used by">
       <Loaded of={useResource<Service[]>("/services", { on: ["stack"] })}>
-        {(services) => {
-          const names = services.filter(({ Spec }) => uses(Spec)).map(({ Spec }) => Spec.Name);
-          return (
-            <div class="row">
-              {names.sort().map((name) => (
-                <Button key={name} small href={href`/services/${name}`}>
-                  {name}
-                </Button>
-              ))}
-              {!names.length && <span class="muted">No service uses it.</span>}
-            </div>
-          );
-        }}
+        {(services) => (
+          <ServiceLinks
+            names={services.filter(({ Spec }) => uses(Spec)).map(({ Spec }) => Spec.Name)}
+          />
+        )}
       </Loaded>
     </Card>
   );

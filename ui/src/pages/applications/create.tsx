@@ -1,15 +1,12 @@
 // Checks a new application, and opens the dialog that creates it.
 
 import { get, post } from "@/api/client";
-import { consent } from "@/api/consent";
 import type { Problem, Review, TemplateProject, Variable } from "@/api/wire";
 import { openAction } from "@/components/action";
 import { Facts } from "@/components/Card";
 import { Code } from "@/components/Code";
-import { Notice } from "@/components/Notice";
 import { cli, flag } from "@/lib/command";
 import { changedValues, checked } from "@/lib/edits";
-import { capitalize } from "@/lib/format";
 import { servicesByStack } from "@/live/store";
 import { navigate } from "@/router/location";
 import { href, path } from "@/router/match";
@@ -145,10 +142,7 @@ async function prepareCompose(
     compose,
     warnings: found.Warnings,
     command: deployCommand(draft),
-    send: () =>
-      post(path`/stacks/v1/${name}/deploy`, found.Deployment, {
-        query: { collection, ...consent() },
-      }),
+    send: () => post(path`/stacks/v1/${name}/deploy`, found.Deployment, { query: { collection } }),
   };
 }
 
@@ -206,6 +200,7 @@ export async function reviewApplication(
     verb: (answers) => (isReady(answers) ? "Create" : "Review again"),
     wide: true,
     description: creation.description,
+    plan: { Warnings: warnings.map(({ Message }) => Message) },
     affects: replaced.map(({ Name }) => `The stored variable ${Name}, whose value is replaced`),
     preview: (answers, set) => (
       <>
@@ -218,11 +213,6 @@ export async function reviewApplication(
           }}
         />
         {compose && <Code text={compose} />}
-        {warnings.length > 0 && (
-          <Notice tone="warn">
-            {warnings.map(({ Message }) => capitalize(Message)).join("\n")}
-          </Notice>
-        )}
       </>
     ),
     command: () => [...formatSetCommands(scope, changed), creation.command].join(" &&\n"),

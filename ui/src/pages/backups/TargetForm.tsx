@@ -1,6 +1,5 @@
 import { useState } from "preact/hooks";
 import { post } from "@/api/client";
-import { consent } from "@/api/consent";
 import { useResource } from "@/api/resource";
 import type { Coverage, Target } from "@/api/wire";
 import { openAction } from "@/components/action";
@@ -82,7 +81,7 @@ function Form({ present }: { present: Target }) {
           DrillSchedule: values.drills?.trim(),
           Force: Boolean(force),
         };
-        const coverage = await post<Coverage>(TARGET, body, { query: consent() });
+        const coverage = await post<Coverage>(TARGET, body);
         navigate("/ui/backups");
         return <Result coverage={coverage} />;
       },

@@ -1,5 +1,5 @@
-import { post } from "@/api/client";
-import type { Backup, BackupSet, Coverage, Job } from "@/api/wire";
+import { askFirst, get, post } from "@/api/client";
+import type { Backup, BackupSet, ClusterVolumeList, Coverage, Job } from "@/api/wire";
 import { Affected, openAction } from "@/components/action";
 import { Notice } from "@/components/Notice";
 import { cli, flag } from "@/lib/command";
@@ -38,6 +38,19 @@ function findBase(set: BackupSet, time: string): Backup | undefined {
   return set.Backups.find((backup) => isBefore(backup) && !backup.Flaw && !backup.Damage);
 }
 
+/** Whether `to` is another volume that exists, which the user has then agreed to replace. */
+async function askToReplace(set: BackupSet, to: string | undefined, node: string | undefined) {
+  if (!to || to === set.Name) return false;
+  const { Volumes } = await get<ClusterVolumeList>("/volumes", { query: { node: node || "*" } });
+  const found = Volumes?.filter(({ Name }) => Name === to) ?? [];
+  const nodes = found.map(({ NodeID }) => nodeName(NodeID || node || "")).join(", ");
+  if (found.length)
+    askFirst("leave-data", [
+      `Volume ${to} exists on ${nodes}. This replaces its content, and restarts its tasks.`,
+    ]);
+  return found.length > 0;
+}
+
 export function restore(set: BackupSet, backup: Backup): void {
   const others = nodeField().options?.filter(([id]) => id !== set.NodeID) ?? [];
   const home = isPresent(set) ? set.Node : `${set.Node} (or another, if it was removed)`;
@@ -49,7 +62,6 @@ export function restore(set: BackupSet, backup: Backup): void {
       ? "A bind mount is restored into a new volume."
       : `Leave this empty to restore ${set.Name} itself.`,
   };
-  const force = { label: "Replace that volume's content if it exists", kind: "checkbox" } as const;
   const node = {
     label: "Node",
     options: [["", home] as const, ...others],
@@ -66,7 +78,7 @@ export function restore(set: BackupSet, backup: Backup): void {
   // A field that the user may not use is left out, and so has no value.
   const fields = {
     ...(periods.length > 0 && { time }),
-    ...(!denied("volume.create", set) && { to, ...(!isBind && { force }) }),
+    ...(!denied("volume.create", set) && { to }),
     node,
   };
   openAction<string>({
@@ -99,24 +111,25 @@ export function restore(set: BackupSet, backup: Backup): void {
         />
       </>
     ),
-    command: ({ time, to, force, node }) =>
+    command: ({ time, to, node }) =>
       cli(
         "volume restore",
         time ? flag("at", new Date(time).toISOString()) : flag("id", shortId(backup.ID)),
         flag("to", to),
-        Boolean(to && force) && "--force",
         flag("node", node && nodeReference(node)),
         set.Name,
       ),
-    run: async ({ time, to, force, node }) => {
+    acceptFlag: "--force",
+    run: async ({ time, to, node }) => {
       const base = time ? findBase(set, time) : backup;
       if (!base) throw new Error(`${set.Name} has no backup from before that time.`);
+      const Force = !isBind && (await askToReplace(set, to, node));
       await post(`${VOLUMES}/restore`, {
         Name: set.Name,
         BackupID: base.ID,
         Before: time ? Date.parse(time) / 1000 : 0,
         To: to,
-        Force: Boolean(force),
+        Force,
         Node: node,
       });
       return `Queued the restore of ${set.Name}.`;

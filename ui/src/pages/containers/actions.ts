@@ -70,6 +70,7 @@ export function run(collection: FieldSpec): void {
         flag("env", lines(form.env)),
         flag("restart", form.restart),
         flag("collection", form.collection),
+        commandOf(form.command) && flag("entrypoint", "sh"),
         form.image || "IMAGE",
         commandOf(form.command),
       ),

@@ -12,8 +12,8 @@ const PORT = /^(\d+):(\d+)(\/(?:tcp|udp|sctp))?$/;
 
 export const words = (text: string) => text.split(/[\s,]+/).filter(Boolean);
 
-/** A command is run by the container's shell, so that quotes and pipes mean what they usually do. */
-export const commandOf = (text: string) => (text.trim() ? ["sh", "-c", text] : undefined);
+/** The arguments of `sh`, which replaces the image's entrypoint, so that quotes and pipes work. */
+export const commandOf = (text: string) => (text.trim() ? ["-c", text] : undefined);
 
 export function containerSpec(form: ContainerForm) {
   const bindings: Record<string, PortBinding[]> = {};
@@ -25,6 +25,7 @@ export function containerSpec(form: ContainerForm) {
   }
   return {
     Image: form.image.trim(),
+    Entrypoint: commandOf(form.command) && ["sh"],
     Cmd: commandOf(form.command),
     Env: lines(form.env),
     ExposedPorts: Object.fromEntries(Object.keys(bindings).map((port) => [port, {}])),

@@ -1,4 +1,4 @@
-import { Pencil } from "lucide-preact";
+import { Pencil, Undo2 } from "lucide-preact";
 import { useResource } from "@/api/resource";
 import type { StoredFile } from "@/api/wire";
 import { Labels } from "@/components/Badge";
@@ -11,9 +11,9 @@ import { capitalize } from "@/lib/format";
 import { href, path } from "@/router/match";
 import type { PageProps } from "@/router/Routes";
 import { denied } from "@/session/rights";
-import { RemoveButton, UsedBy } from "../common";
+import { RemoveButton, ServiceLinks } from "../common";
 import { ObjectPage } from "../ObjectPage";
-import { type FileKind, remove, update, usesFile } from "./file";
+import { type FileKind, remove, rollBack, update } from "./file";
 
 function Content({ data = "" }: { data?: string }) {
   const text = decodeText(data);
@@ -28,7 +28,10 @@ export const filePage = (kind: FileKind) =>
   function FilePage({ params: { id = "", tab } }: PageProps) {
     return (
       <ObjectPage
-        of={useResource<StoredFile>(path`/${kind}s/${id}`, { on: [kind] })}
+        of={useResource<StoredFile>(path`/${kind}s/${id}`, {
+          on: [kind, "stack"],
+          query: { usedBy: true },
+        })}
         list={[capitalize(`${kind}s`), `/ui/${kind}s`]}
         base={href`/${kind}s/${id}`}
         tab={tab}
@@ -41,6 +44,17 @@ export const filePage = (kind: FileKind) =>
               onClick={() => update(kind, file)}
             >
               Update
+            </Button>
+            <Button
+              icon={Undo2}
+              denied={
+                denied(`${kind}.update`, file) ??
+                (!file.ContentVersions?.some(({ Version }) => Version < file.ContentVersion) &&
+                  "There is no earlier content.")
+              }
+              onClick={() => rollBack(kind, file)}
+            >
+              Roll back
             </Button>
             <RemoveButton
               denied={denied(`${kind}.remove`, file)}
@@ -64,7 +78,9 @@ export const filePage = (kind: FileKind) =>
                   }}
                 />
               </Card>
-              <UsedBy uses={usesFile(file)} />
+              <Card title="Used by">
+                <ServiceLinks names={file.UsedBy ?? []} />
+              </Card>
             </div>
             {kind === "config" && <Content data={file.Spec.Data} />}
           </>

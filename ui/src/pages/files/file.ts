@@ -1,41 +1,38 @@
 // Secrets and configs, which differ only in that nobody can read a secret.
 
 import { del, get, post } from "@/api/client";
-import type { ServiceSpec, StoredFile } from "@/api/wire";
+import type { StoredFile } from "@/api/wire";
 import { openAction } from "@/components/action";
 import type { FieldSpec } from "@/components/Field";
 import { reportFailure } from "@/components/Toasts";
-import { decodeText, encodeText } from "@/lib/base64";
 import { cli, flag } from "@/lib/command";
 import { capitalize } from "@/lib/format";
 import { lines, parsePairs } from "@/lib/pairs";
 import { path } from "@/router/match";
-import { LABELS_FIELD, leaveTo, servicesUsing } from "../common";
+import { LABELS_FIELD, leaveTo } from "../common";
+import { contentFields, readContent } from "./content";
 
 export type FileKind = "secret" | "config";
 
-export const usesFile =
-  ({ ID }: StoredFile) =>
-  ({ TaskTemplate: { ContainerSpec } }: ServiceSpec) =>
-    ContainerSpec.Secrets?.some(({ SecretID }) => SecretID === ID) ||
-    ContainerSpec.Configs?.some(({ ConfigID }) => ConfigID === ID);
+const HINTS = { secret: "Nobody can read it here again.", config: undefined };
 
-function contentField(kind: FileKind, initial = ""): FieldSpec {
-  const hint = kind === "secret" ? "Nobody can read it here again." : undefined;
-  return { label: "Content", kind: "lines", required: true, initial, hint };
-}
+const fetchFile = (kind: FileKind, { ID }: StoredFile) =>
+  get<StoredFile>(path`/${kind}s/${ID}`, { query: { usedBy: true } });
+
+const listUsers = ({ UsedBy = [] }: StoredFile) =>
+  UsedBy.map((name) => `Service ${name}, which uses it`);
 
 export function create(kind: FileKind, collection: FieldSpec): void {
-  openAction({
+  openAction<string>({
     title: `Create a ${kind}`,
     verb: "Create",
     fields: {
       name: { label: "Name", required: true },
-      content: contentField(kind),
+      ...contentFields("", HINTS[kind]),
       labels: LABELS_FIELD,
       collection,
     },
-    command: ({ name, labels, collection }) =>
+    command: ({ name, labels = "", collection }) =>
       cli(
         `${kind} create`,
         flag("label", lines(labels)),
@@ -43,44 +40,58 @@ export function create(kind: FileKind, collection: FieldSpec): void {
         name || "NAME",
         "FILE",
       ),
-    run: async ({ name, content, labels, collection }) => {
-      const spec = { Name: name, Data: encodeText(content), Labels: parsePairs(labels) };
+    run: async ({ name, labels = "", collection, ...values }) => {
+      const spec = { Name: name, Data: readContent(values), Labels: parsePairs(labels) };
       await post(`/${kind}s/create`, spec, { query: { collection } });
       return `Created ${name}.`;
     },
   });
 }
 
-export const update = reportFailure(async (kind: FileKind, { ID }: StoredFile) => {
-  const file = await get<StoredFile>(path`/${kind}s/${ID}`);
-  const { Name, Data = "" } = file.Spec;
-  openAction({
+export const update = reportFailure(async (kind: FileKind, shown: StoredFile) => {
+  const file = await fetchFile(kind, shown);
+  const { Name, Data } = file.Spec;
+  openAction<string>({
     title: `Update ${Name}`,
     verb: "Update",
     wide: kind === "config",
     description: "The services that use it get the new version.",
-    fields: { content: contentField(kind, decodeText(Data)) },
-    affects: await servicesUsing(usesFile(file)),
+    fields: contentFields(Data, HINTS[kind]),
+    affects: listUsers(file),
     command: () => cli(`${kind} update`, Name, "FILE"),
-    run: async ({ content }) => {
-      const spec = { ...file.Spec, Data: encodeText(content) };
-      await post(path`/${kind}s/${ID}/update`, spec, { query: { version: file.Version.Index } });
+    run: async (values) => {
+      const spec = { ...file.Spec, Data: readContent(values, Data) };
+      const query = { version: file.Version.Index };
+      await post(path`/${kind}s/${file.ID}/update`, spec, { query });
       return `Updated ${Name}.`;
     },
   });
 });
 
-export const remove = reportFailure(async (kind: FileKind, file: StoredFile) => {
+export function rollBack(kind: FileKind, file: StoredFile): void {
+  const { Name } = file.Spec;
+  openAction({
+    title: `Roll back ${Name}`,
+    verb: "Roll back",
+    description: "The services that use it get the content before the present one.",
+    affects: listUsers(file),
+    command: () => cli(`${kind} rollback`, Name),
+    run: async () => {
+      await post(path`/${kind}s/${file.ID}/update`, {}, { query: { rollback: "previous" } });
+      return `Rolled back ${Name}.`;
+    },
+  });
+}
+
+export const remove = reportFailure(async (kind: FileKind, shown: StoredFile) => {
+  const file = await fetchFile(kind, shown);
   const { Name } = file.Spec;
   openAction({
     title: `Remove ${Name}`,
     verb: "Remove",
     danger: true,
     description: `A ${kind} cannot be removed while a service uses it.`,
-    affects: [
-      `${capitalize(kind)} ${Name}, with all its versions`,
-      ...(await servicesUsing(usesFile(file))),
-    ],
+    affects: [`${capitalize(kind)} ${Name}, with all its versions`, ...listUsers(file)],
     command: () => cli(`${kind} rm`, Name),
     run: async () => {
       await del(path`/${kind}s/${file.ID}`);

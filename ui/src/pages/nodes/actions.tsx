@@ -1,10 +1,9 @@
 import { del, get, post } from "@/api/client";
-import { consent } from "@/api/consent";
 import { useResource } from "@/api/resource";
 import type { ClusterNode, Forecast, NodeSpec, UpdateResult } from "@/api/wire";
 import { type Action, openAction } from "@/components/action";
 import { Notice } from "@/components/Notice";
-import { toast } from "@/components/Toasts";
+import { reportFailure } from "@/components/Toasts";
 import { cli, flag } from "@/lib/command";
 import { plural } from "@/lib/format";
 import { sortBy } from "@/lib/lists";
@@ -17,18 +16,11 @@ import { adminOnly } from "@/session/rights";
 import { LABELS_FIELD, nodeReference } from "../common";
 import { useVolumes } from "../volumes/volume";
 
-/** The answer to a change, which is empty unless tasks have to leave a node. */
-type Evicted = UpdateResult | undefined;
-
-function showWarnings(answer: Evicted): void {
-  for (const warning of answer?.Warnings ?? []) toast(warning, "warn");
-}
-
 async function update(id: string, change: (spec: NodeSpec) => Partial<NodeSpec>): Promise<void> {
   const { Spec, Version } = await get<ClusterNode>(path`/nodes/${id}`);
-  const query = { version: Version.Index, ...consent() };
+  const query = { version: Version.Index };
   const spec = { ...Spec, ...change(Spec) };
-  showWarnings(await post<Evicted>(path`/nodes/${id}/update`, spec, { query }));
+  await post(path`/nodes/${id}/update`, spec, { query });
 }
 
 function tasksOn({ ID }: ClusterNode): string[] {
@@ -46,6 +38,7 @@ function changeSpec(
     ...dialog,
     title: `${dialog.verb} ${nodeName(ID)}`,
     command: () => cli(subcommand, nodeReference(ID)),
+    acceptFlag: "--force",
     run: () => update(ID, () => part).then(() => undefined),
   });
 }
@@ -157,6 +150,7 @@ export function editLabels({ ID, Spec }: ClusterNode): void {
         flag("label-rm", removed(labels)),
         nodeReference(ID),
       ),
+    acceptFlag: "--force",
     run: async ({ labels }) => {
       await update(ID, (spec) => {
         const kept = Object.entries(spec.Labels ?? {}).filter(
@@ -185,7 +179,8 @@ function LeftVolumes({ id }: { id: string }) {
   );
 }
 
-export function remove(node: ClusterNode): void {
+export const remove = reportFailure(async (node: ClusterNode) => {
+  const plan = await get<UpdateResult>(path`/nodes/v1/${node.ID}/removal`);
   const force = node.Status.State !== "down";
   const name = nodeName(node.ID);
   openAction({
@@ -194,12 +189,13 @@ export function remove(node: ClusterNode): void {
     danger: true,
     description: `${force ? "This node is still up. " : ""}It has to join again to come back.`,
     affects: [`Node ${name}, and access to its volumes and containers`, ...tasksOn(node)],
+    plan,
     preview: () => <LeftVolumes id={node.ID} />,
     command: () => cli("node rm", force && "--force", nodeReference(node.ID)),
     run: async () => {
-      showWarnings(await del<Evicted>(path`/nodes/${node.ID}`, { query: { force } }));
+      await del(path`/nodes/${node.ID}`, { query: { force } });
       navigate("/ui/nodes");
       return `Removed ${name}.`;
     },
   });
-}
+});

@@ -1,15 +1,24 @@
 // The dialogs that change a service's routes.
 
 import { post } from "@/api/client";
-import type { Route, ServiceRow } from "@/api/wire";
+import { useResource } from "@/api/resource";
+import type { Route, Service, ServiceRow } from "@/api/wire";
 import { openAction } from "@/components/action";
 import type { FieldSpec } from "@/components/Field";
 import { filledIn } from "@/components/initial";
 import { cli, flag } from "@/lib/command";
+import { path } from "@/router/match";
 import { update } from "../services/actions";
 import { StackNotice } from "../services/forms";
 import { PROXY } from "./api";
-import { changeRoutes, checkRoute, formatRoute, ROUTE_LABEL, routeName } from "./labels";
+import {
+  changeRoutes,
+  checkRoute,
+  formatRoute,
+  formatRouteLabels,
+  hasRoute,
+  routeName,
+} from "./labels";
 
 type Values = Record<"address" | "port" | "options", string>;
 
@@ -31,18 +40,25 @@ const FIELDS: Record<keyof Values, FieldSpec> = {
 const textOf = ({ address, port, options }: Values) =>
   formatRoute(address || "HOST", port || "PORT", options);
 
-function previewOf(service: ServiceRow | undefined, values: Values) {
-  const lines = ["deploy:", "  labels:", `    ${ROUTE_LABEL}: ${JSON.stringify(textOf(values))}`];
-  return service && <StackNotice service={service} lines={lines} />;
+/** What a stack's compose file needs after a change: the service's other routes too. */
+function ComposeLines(props: { service?: ServiceRow; add?: string; remove?: string }) {
+  const { service } = props;
+  const { data } = useResource<Service>(service?.Stack && path`/services/${service.ID}`, {
+    isCached: false,
+  });
+  const lines = data && formatRouteLabels(changeRoutes(data.Spec.Labels, props));
+  return service ? <StackNotice service={service} lines={lines} /> : null;
 }
 
 async function saveRoute(service: ServiceRow, values: Values, remove?: string): Promise<string> {
   const add = checkRoute(values.address, values.port, values.options);
-  await update(service, (spec) => ({
-    ...spec,
-    Labels: changeRoutes(spec.Labels, { add, remove }),
-  }));
-  return `${routeName(add)} leads to ${service.Name}.`;
+  const name = routeName(add);
+  await update(service, (spec) => {
+    if (name !== remove && hasRoute(spec.Labels, name))
+      throw new Error(`The route ${name} of ${service.Name} already exists. Edit it instead.`);
+    return { ...spec, Labels: changeRoutes(spec.Labels, { add, remove }) };
+  });
+  return `${name} leads to ${service.Name}.`;
 }
 
 export function addRoute(services: readonly ServiceRow[]): void {
@@ -55,7 +71,7 @@ export function addRoute(services: readonly ServiceRow[]): void {
       service: { label: "Service", options: services.map(({ Name }) => [Name, Name] as const) },
       ...FIELDS,
     },
-    preview: (values) => previewOf(find(values.service), values),
+    preview: (values) => <ComposeLines service={find(values.service)} add={textOf(values)} />,
     command: (values) => cli("service update", flag("route-add", textOf(values)), values.service),
     run: async (values) => {
       const service = find(values.service);
@@ -71,7 +87,7 @@ export function editRoute(service: ServiceRow, route: Route): void {
     title: `Edit the route ${name}`,
     verb: "Save",
     fields: filledIn(FIELDS, initial),
-    preview: (values) => previewOf(service, values),
+    preview: (values) => <ComposeLines service={service} add={textOf(values)} remove={name} />,
     command: (values) =>
       cli(
         "service update",
@@ -89,7 +105,7 @@ export function removeRoute(service: ServiceRow, name: string): void {
     verb: "Remove",
     danger: true,
     affects: [`Service ${service.Name}, which then gets no requests for ${name}`],
-    preview: () => <StackNotice service={service} />,
+    preview: () => <ComposeLines service={service} remove={name} />,
     command: () => cli("service update", flag("route-rm", name), service.Name),
     run: async () => {
       await update(service, (spec) => ({

@@ -40,6 +40,23 @@ export function checkRoute(address: string, port: string, options = ""): string 
   return route;
 }
 
+const listRouteLabels = (labels: Labels = {}) =>
+  Object.entries(labels).filter(([label]) => `${label}.`.startsWith(`${ROUTE_LABEL}.`));
+
+export function hasRoute(labels: Labels | undefined, name: string): boolean {
+  return listRouteLabels(labels).some(([, text]) =>
+    splitRoutes(text).map(routeName).includes(name),
+  );
+}
+
+/** The lines of a compose file with all routes of a service. */
+export function formatRouteLabels(labels: Labels): string[] {
+  const lines = listRouteLabels(labels).map(
+    ([label, text]) => `    ${label}: ${JSON.stringify(text.replaceAll("$", "$$$$"))}`,
+  );
+  return lines.length ? ["deploy:", "  labels:", ...lines] : [];
+}
+
 /** Removes a route by its name, and adds one in place of any with the same name. */
 export function changeRoutes(
   labels: Labels = {},
@@ -47,8 +64,7 @@ export function changeRoutes(
 ): Labels {
   const dropped = [change.add, change.remove].map((text) => text && routeName(text));
   const changed = { ...labels };
-  for (const [label, value] of Object.entries(labels)) {
-    if (label !== ROUTE_LABEL && !label.startsWith(`${ROUTE_LABEL}.`)) continue;
+  for (const [label, value] of listRouteLabels(labels)) {
     const routes = splitRoutes(value);
     const kept = routes.filter((text) => !dropped.includes(routeName(text)));
     if (kept.length === routes.length) continue;

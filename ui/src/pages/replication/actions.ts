@@ -12,6 +12,7 @@ import { navigate } from "@/router/location";
 import { href } from "@/router/match";
 import { leaveTo, nodeReference } from "../common";
 import { nodeField } from "../local";
+import { checkNameIsFree } from "../volumes/volume";
 import { DRIVER, VOLUMES } from "./api";
 
 /** By the name of the driver's option. */
@@ -52,6 +53,7 @@ export function create(collection: FieldSpec): void {
         name || "NAME",
       ),
     run: async ({ name, collection, ...options }) => {
+      await checkNameIsFree(name);
       const body = { Name: name, Driver: DRIVER, DriverOpts: dropEmpty(options) };
       await post("/volumes/create", body, { query: { collection } });
       navigate(href`/volumes/-/${name}`);

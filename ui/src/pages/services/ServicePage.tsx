@@ -28,6 +28,7 @@ import { Revisions } from "./Revisions";
 import { Runs } from "./Runs";
 import { runAgain } from "./remedies";
 import { Settings } from "./Settings";
+import { started } from "./specs";
 
 const Survival = lazy(async () => (await import("../applications/Survival")).Survival);
 
@@ -110,6 +111,9 @@ function Actions(props: { row: ServiceRow; service?: Service; runsOnce?: boolean
   const current = service && service.Version.Index >= row.Version ? service : undefined;
   const previous = current?.PreviousSpec;
   const isStopped = row.Stopped && !row.Desired;
+  const isEmpty =
+    current && row.Mode === "replicated" && !started(current.Spec).Mode.Replicated?.Replicas;
+  const idle = isEmpty && "The service has 0 replicas. Scale it first.";
   return (
     <>
       {row.Mode === "replicated" && (
@@ -126,7 +130,10 @@ function Actions(props: { row: ServiceRow; service?: Service; runsOnce?: boolean
       </Button>
       <Button
         icon={runsOnce ? Play : RotateCw}
-        denied={reason}
+        denied={
+          reason ??
+          (idle || (isStopped && !runsOnce && "The service is stopped. Start it instead."))
+        }
         onClick={() => (runsOnce ? runAgain : restart)(row)}
       >
         {runsOnce ? "Run now" : "Restart"}
@@ -142,7 +149,7 @@ function Actions(props: { row: ServiceRow; service?: Service; runsOnce?: boolean
           </Button>
           <Button
             icon={isStopped ? Play : Square}
-            denied={reason}
+            denied={reason ?? idle}
             onClick={() => (isStopped ? start : stop)(row)}
           >
             {isStopped ? "Start" : "Stop"}

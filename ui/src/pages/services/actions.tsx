@@ -1,10 +1,8 @@
 import { del, get, post, type Query } from "@/api/client";
-import { consent } from "@/api/consent";
-import type { Service, ServiceRow, ServiceSpec, UpdateResult } from "@/api/wire";
+import type { Service, ServiceRow, ServiceSpec } from "@/api/wire";
 import { openAction } from "@/components/action";
 import { Diff } from "@/components/Diff";
 import { Notice } from "@/components/Notice";
-import { toast } from "@/components/Toasts";
 import { cli, flag } from "@/lib/command";
 import { specDiff } from "@/lib/diff";
 import { shortImage } from "@/lib/format";
@@ -24,10 +22,9 @@ export async function update(
   query?: Query,
 ) {
   const { Spec, Version } = await get<Service>(path`/services/${row.ID}`);
-  const { Warnings } = await post<UpdateResult>(path`/services/${row.ID}/update`, change(Spec), {
-    query: { version: Version.Index, ...consent(), ...query },
+  await post(path`/services/${row.ID}/update`, change(Spec), {
+    query: { version: Version.Index, ...query },
   });
-  for (const warning of Warnings ?? []) toast(warning, "warn");
 }
 
 const unchanged = (spec: ServiceSpec) => spec;
@@ -59,6 +56,9 @@ export function scale(service: ServiceRow): void {
   openAction({
     title: `Scale ${service.Name}`,
     verb: "Scale",
+    description:
+      service.Stack &&
+      `The next deployment of the stack ${service.Stack} sets the number of its compose file, if that has one.`,
     preview: () => <LostVolume service={service} />,
     fields: { replicas: { label: "Replicas", kind: "number", initial, required: true } },
     command: ({ replicas }) => cli("service scale", `${service.Name}=${replicas}`),

@@ -13,34 +13,28 @@ const TONES: Record<Change["Action"], Tone> = {
 };
 
 /** The plan of a deployment, or the difference between two states of a stack. */
-export function Changes({ changes, warnings = [] }: { changes: Change[]; warnings?: string[] }) {
+export function Changes({ changes }: { changes: Change[] }) {
+  if (!changes.length) return <Notice>No changes.</Notice>;
   return (
-    <>
-      {changes.length ? (
-        <ul class="items changes" aria-label="Changes">
-          {changes.map(({ Kind, Name, Action, ReplacesTasks, NewContents = [], Details = [] }) => {
-            const lines = [
-              ...Details.flatMap(planDiff),
-              ...NewContents.map((file) => `${file}: new content`),
-            ];
-            return (
-              <li key={`${Kind} ${Name}`}>
-                <div class="row">
-                  <Badge tone={TONES[Action]}>{capitalize(Action)}</Badge>
-                  <span>
-                    {Kind} <strong>{Name}</strong>
-                  </span>
-                  {ReplacesTasks && <Badge tone="warn">Replaces its tasks</Badge>}
-                </div>
-                {lines.length > 0 && <Diff lines={lines} />}
-              </li>
-            );
-          })}
-        </ul>
-      ) : (
-        <Notice>No changes.</Notice>
-      )}
-      {warnings.length > 0 && <Notice tone="warn">{warnings.map(capitalize).join("\n")}</Notice>}
-    </>
+    <ul class="items changes" aria-label="Changes">
+      {changes.map(({ Kind, Name, Action, ReplacesTasks, NewContents = [], Details = [] }) => {
+        const lines = [
+          ...Details.flatMap(planDiff),
+          ...NewContents.map((file) => `${file}: new content`),
+        ];
+        return (
+          <li key={`${Kind} ${Name}`}>
+            <div class="row">
+              <Badge tone={TONES[Action]}>{capitalize(Action)}</Badge>
+              <span>
+                {Kind} <strong>{Name}</strong>
+              </span>
+              {ReplacesTasks && <Badge tone="warn">Replaces its tasks</Badge>}
+            </div>
+            {lines.length > 0 && <Diff lines={lines} />}
+          </li>
+        );
+      })}
+    </ul>
   );
 }

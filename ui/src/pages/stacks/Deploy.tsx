@@ -1,15 +1,15 @@
 import { ListChecks } from "lucide-preact";
 import { useEffect, useMemo, useState } from "preact/hooks";
 import { ApiError, get, post } from "@/api/client";
-import { consent } from "@/api/consent";
 import { useResource } from "@/api/resource";
-import type { Consequence, Converted, Plan, Revision, RevisionDetails } from "@/api/wire";
+import type { Converted, Plan, Revision, RevisionDetails } from "@/api/wire";
 import { openAction } from "@/components/action";
 import { Button } from "@/components/Button";
 import { Facts } from "@/components/Card";
 import { Loading, Notice } from "@/components/Notice";
 import { type Link, Page } from "@/components/Page";
 import { messageOf } from "@/lib/format";
+import { servicesByStack } from "@/live/store";
 import { lazy } from "@/router/lazy";
 import { navigate, queryParam } from "@/router/location";
 import { href, path } from "@/router/match";
@@ -24,6 +24,7 @@ import {
   blankDraft,
   type Draft,
   deployCommand,
+  describeLeftOut,
   describeMounts,
   othersWork,
   problemsOf,
@@ -33,7 +34,7 @@ import { Problems } from "./Problems";
 const Editor = lazy(async () => (await import("./Editor")).Editor);
 
 // Drafts outlive a visit to another page. They may contain secrets, so they are only in memory.
-const drafts = new Map<string, Draft>();
+const drafts = new Map<string, { draft: Draft; base: number }>();
 addEventListener("beforeunload", (event) => drafts.size && event.preventDefault());
 
 /** The editor for a new stack, or for the latest compose file of the one in the address. */
@@ -54,21 +55,23 @@ export function Deploy({ params: { name = "" } }: PageProps) {
       </Page>
     );
   }
-  return <DeployForm stack={name} base={latest ?? 0} stored={details.data?.ComposeFiles ?? {}} />;
+  return <DeployForm stack={name} latest={latest ?? 0} stored={details.data?.ComposeFiles ?? {}} />;
 }
 
 interface FormProps {
   stack: string;
   /** The revision whose files are `stored`; 0 for a new stack. */
-  base: number;
+  latest: number;
   stored: Record<string, string>;
 }
 
-function DeployForm({ stack, base, stored }: FormProps) {
+function DeployForm({ stack, latest, stored }: FormProps) {
+  const resumed = useMemo(() => drafts.get(stack), [stack]);
+  const base = resumed?.base ?? latest;
   const names = Object.keys(stored);
   const original: Draft = { ...blankDraft(stack), compose: Object.values(stored)[0] ?? "" };
   const [draft, setDraft] = useState<Draft>({
-    ...(drafts.get(stack) ?? original),
+    ...(resumed?.draft ?? original),
     isCompose: !stack && queryParam("meaning") === "compose",
   });
   const [findings, setFindings] = useFindings(draft);
@@ -78,7 +81,7 @@ function DeployForm({ stack, base, stored }: FormProps) {
   useEffect(() => () => leaving.abort(), [leaving]);
   const change = (part: Partial<Draft>) =>
     setDraft((old) => {
-      drafts.set(stack, { ...old, ...part });
+      drafts.set(stack, { draft: { ...old, ...part }, base });
       return { ...old, ...part };
     });
 
@@ -124,6 +127,15 @@ function DeployForm({ stack, base, stored }: FormProps) {
         </>
       }
     >
+      {resumed && (
+        <Notice
+          tone={base === latest ? "plain" : "warn"}
+          title="This is your draft, which is not deployed"
+        >
+          {base !== latest && `It is based on revision ${base}, and may undo revision ${latest}. `}
+          Discard deletes it.
+        </Notice>
+      )}
       {stack && !names.length && (
         <Notice>The cluster has no compose file of this stack. Paste it here.</Notice>
       )}
@@ -167,24 +179,30 @@ export async function newestRevision(name: string): Promise<Revision | undefined
 async function showPlan(draft: Draft, base: number, found: Converted, onDeployed: () => void) {
   const { name, collection } = draft;
   const scope = { stack: name, collection };
-  const send = (dryRun: boolean, shown?: Consequence[]) =>
+  const send = (dryRun: boolean) =>
     post<Plan>(path`/stacks/v1/${name}/deploy`, found.Deployment, {
-      query: { dryRun, collection, ...consent(shown) },
+      query: { dryRun, collection },
     });
   const plan = await send(true);
   const others = othersWork(name, base, await newestRevision(name));
-  const warnings = [...others, ...found.Warnings.map(({ Message }) => Message), ...plan.Warnings];
+  const present = servicesByStack.value.get(name)?.map(({ Name }) => Name) ?? [];
+  const Warnings = [
+    ...others,
+    ...describeLeftOut(present, found, plan),
+    ...found.Warnings.map(({ Message }) => Message),
+    ...plan.Warnings,
+  ];
   const mounts = describeMounts(found);
   openAction({
     title: `Deploy ${name}`,
-    verb: plan.Consequences?.length ? "Deploy anyway" : "Deploy",
+    verb: "Deploy",
     wide: true,
-    danger:
-      !!plan.Consequences?.length || plan.Changes.some((change) => change.Action === "remove"),
+    danger: plan.Changes.some((change) => change.Action === "remove"),
     description: "These changes are applied together, or not at all.",
+    plan: { ...plan, Warnings },
     preview: () => (
       <>
-        <Changes changes={plan.Changes} warnings={warnings} />
+        <Changes changes={plan.Changes} />
         {mounts && <Facts of={{ Mounts: mounts }} />}
       </>
     ),
@@ -194,7 +212,7 @@ async function showPlan(draft: Draft, base: number, found: Converted, onDeployed
       if (JSON.stringify((await send(true)).Changes) !== JSON.stringify(plan.Changes))
         throw new Error("The stack has changed since this plan. Close it, and review the new one.");
       await savePasted(scope, found.Variables);
-      const { Revision } = await send(false, plan.Consequences);
+      const { Revision } = await send(false);
       onDeployed();
       navigate(href`/stacks/${name}`);
       return `Deployed revision ${Revision} of ${name}.`;

@@ -1,7 +1,6 @@
 import { ApiError, del, get, post } from "@/api/client";
-import { consent } from "@/api/consent";
 import { STACK_LABEL } from "@/api/labels";
-import type { Consequence, Network, Plan, Service, Source, StoredFile } from "@/api/wire";
+import type { Network, Plan, Service, Source, StoredFile } from "@/api/wire";
 import { openAction } from "@/components/action";
 import { reportFailure } from "@/components/Toasts";
 import { cli } from "@/lib/command";
@@ -14,19 +13,19 @@ import { Changes } from "./Changes";
 
 /** Shows the plan of a rollback to a revision, by default the last one that has not failed. */
 export const rollBack = reportFailure(async (stack: string, revision?: number) => {
-  const send = (query: { revision?: number; dryRun?: boolean }, shown?: Consequence[]) =>
-    post<Plan>(path`/stacks/v1/${stack}/rollback`, {}, { query: { ...query, ...consent(shown) } });
+  const send = (query: { revision?: number; dryRun?: boolean }) =>
+    post<Plan>(path`/stacks/v1/${stack}/rollback`, {}, { query });
   const plan = await send({ revision, dryRun: true });
   openAction({
     title: `Roll back ${stack} to revision ${plan.Restores}`,
-    verb: plan.Consequences?.length ? "Roll back anyway" : "Roll back",
+    verb: "Roll back",
     wide: true,
-    danger:
-      !!plan.Consequences?.length || plan.Changes.some((change) => change.Action === "remove"),
-    preview: () => <Changes changes={plan.Changes} warnings={plan.Warnings} />,
+    danger: plan.Changes.some((change) => change.Action === "remove"),
+    plan,
+    preview: () => <Changes changes={plan.Changes} />,
     command: () => cli("stack rollback", stack, plan.Restores),
     run: async () => {
-      await send({ revision: plan.Restores }, plan.Consequences);
+      await send({ revision: plan.Restores });
       return `Rolling back ${stack}.`;
     },
   });

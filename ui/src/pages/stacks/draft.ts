@@ -1,6 +1,6 @@
 // What a user has entered in the compose editor, and the problems that the server finds. Pure.
 
-import type { Converted, Problem, Revision } from "@/api/wire";
+import type { Converted, Plan, Problem, Revision } from "@/api/wire";
 import { cli, flag } from "@/lib/command";
 import { lines } from "@/lib/pairs";
 
@@ -64,6 +64,24 @@ export function deployCommand(draft: Draft): string {
 export function describeMounts({ Deployment }: Converted): string {
   const mounts = Deployment?.Project?.Mounts ?? [];
   return mounts.map(({ Source, Note }) => `${Source}: ${Note}`).join("\n");
+}
+
+/** Names the services of a stack that a file lacks, and that its plan does not remove. */
+export function describeLeftOut(
+  present: readonly string[],
+  found: Converted,
+  plan: Plan,
+): string[] {
+  const known: unknown[] = [
+    ...(found.Deployment?.Services.map(({ Spec }) => Spec.Name) ?? []),
+    ...plan.Changes.filter(({ Kind }) => Kind === "service").map(({ Name }) => Name),
+  ];
+  return present
+    .filter((name) => !known.includes(name))
+    .map(
+      (name) =>
+        `Service ${name} is not in the file or its profiles, and stays. To remove it, choose “Remove services that are not in the file”.`,
+    );
 }
 
 /** Warns if a stack's newest revision is not the one on which a draft is based; 0 is none. */

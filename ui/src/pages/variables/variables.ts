@@ -1,7 +1,6 @@
 // The variables that the cluster keeps with a stack.
 
-import { ApiError, get, post } from "@/api/client";
-import { consent, isAccepted } from "@/api/consent";
+import { askFirst, get, post } from "@/api/client";
 import { useResource } from "@/api/resource";
 import type { Variable, Variables } from "@/api/wire";
 import { path } from "@/router/match";
@@ -30,16 +29,13 @@ export async function fetchVariables({ stack, collection, previews }: Scope): Pr
 
 /** Saves the lines of a .env file. It asks first if they replace a secret, which nobody can read. */
 export async function savePasted(scope: Scope, set: readonly Variable[]): Promise<void> {
-  const Harm = "override-variable";
-  const stored = set.length && !isAccepted(Harm) ? await fetchVariables(scope) : [];
-  const found = stored
-    .filter(({ Name, Secret }) => Secret && set.some((variable) => variable.Name === Name))
-    .map(({ Name }) => ({
-      Harm,
-      IsQuestion: true,
-      Message: `${Name} is a secret variable. Its present value would be lost.`,
-    }));
-  if (found.length) throw new ApiError(409, "Secret variables would be replaced.", found);
+  const stored = set.length ? await fetchVariables(scope) : [];
+  askFirst(
+    "override-variable",
+    stored
+      .filter(({ Name, Secret }) => Secret && set.some((variable) => variable.Name === Name))
+      .map(({ Name }) => `${Name} is a secret variable. Its present value would be lost.`),
+  );
   await saveVariables(scope, set);
 }
 
@@ -50,11 +46,7 @@ export async function saveVariables(
 ): Promise<void> {
   const { stack, collection, previews } = scope;
   if (set.length || remove.length)
-    await post(
-      pathOf(stack),
-      { Set: set, Remove: remove },
-      { query: { collection, previews, ...consent() } },
-    );
+    await post(pathOf(stack), { Set: set, Remove: remove }, { query: { collection, previews } });
 }
 
 /** Has the manager read the lines of a .env file, so that they mean the same everywhere. */

@@ -1,7 +1,6 @@
 import { del, post } from "@/api/client";
 import type { Removal, RestoredVolume, TrashedVolume } from "@/api/wire";
 import { openAction } from "@/components/action";
-import { toast } from "@/components/Toasts";
 import { cli, flag } from "@/lib/command";
 import { path } from "@/router/match";
 
@@ -36,7 +35,6 @@ export function restoreTrashed({ ID, Name }: Pick<TrashedVolume, "ID" | "Name">)
         Volume: ID,
         Name: renamed(name),
       });
-      for (const warning of found.Warnings) toast(warning, "warn");
       return `Restored ${found.Name} on ${found.Node}.`;
     },
   });

@@ -18,6 +18,13 @@ export function useVolumes() {
   });
 }
 
+/** The API would take the creation of a volume that exists for a change of it. */
+export async function checkNameIsFree(name: string, node?: string): Promise<void> {
+  const { Volumes } = await get<ClusterVolumeList>("/volumes", { query: { node } });
+  if (Volumes?.some(({ Name }) => Name === name))
+    throw new Error(`Volume ${name} already exists${node ? ` on ${nodeName(node)}` : ""}.`);
+}
+
 export function create(collection: FieldSpec): void {
   openAction({
     title: "Create a volume",
@@ -37,10 +44,7 @@ export function create(collection: FieldSpec): void {
         name || "NAME",
       ),
     run: async ({ name, node, labels, collection }) => {
-      // The API would take the request for a change of the existing volume.
-      const { Volumes } = await get<ClusterVolumeList>("/volumes", { query: { node } });
-      if (Volumes?.some(({ Name }) => Name === name))
-        throw new Error(`Volume ${name} already exists on ${nodeName(node)}.`);
+      await checkNameIsFree(name, node);
       await post(
         "/volumes/create",
         { Name: name, Labels: parsePairs(labels) },

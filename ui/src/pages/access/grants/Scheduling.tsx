@@ -33,6 +33,7 @@ function edit(settings: AccessSettings): void {
         toggle("schedule-on-shared", shared),
         toggle("schedule-on-managers", managers),
       ),
+    acceptFlag: "--force",
     run: async ({ shared, managers }) => {
       await post(`${ACCESS}/settings`, {
         ScheduleOnShared: Boolean(shared),

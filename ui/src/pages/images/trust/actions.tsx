@@ -1,8 +1,7 @@
 import { del, post } from "@/api/client";
-import type { Policy, PolicyChange } from "@/api/wire";
+import type { Policy } from "@/api/wire";
 import { openAction } from "@/components/action";
 import type { FieldSpec } from "@/components/Field";
-import { Notice } from "@/components/Notice";
 import { reportFailure } from "@/components/Toasts";
 import { cli, flag } from "@/lib/command";
 import { checked } from "@/lib/edits";
@@ -36,17 +35,8 @@ function warnField(policy?: Policy): FieldSpec {
 }
 
 async function save(collection: string, spec: object) {
-  const { Warnings } = await post<PolicyChange>(POLICIES, spec, {
-    query: { collection },
-  });
-  const text = `Set the policy of ${collection}.`;
-  return Warnings.length ? (
-    <Notice tone="warn" title={text}>
-      {Warnings.map(capitalize).join("\n")}
-    </Notice>
-  ) : (
-    text
-  );
+  await post(POLICIES, spec, { query: { collection } });
+  return `Set the policy of ${collection}.`;
 }
 
 export const requireSignature = reportFailure(async (policy?: Policy) => {
