@@ -32,7 +32,9 @@ def deploy(site, folder, name, text):
 def add_member(site, new_tab, name):
     """Return the tab of a new user with Full Control on /Shared."""
     site.add_user(name)
-    site.post("/access/v1/grants", {"Subject": name, "Role": "full-control", "Collection": "/Shared"})
+    site.post(
+        "/access/v1/grants", {"Subject": name, "Role": "full-control", "Collection": "/Shared"}
+    )
     return signed_in(new_tab, name)
 
 
@@ -87,7 +89,8 @@ def test_a_resumed_draft_is_marked_and_its_plan_names_what_it_undoes(site, admin
 
 def test_a_secret_names_its_users_and_warns_of_a_paused_update(site, admin, new_tab):
     """A route's logins count as a use. A member does not learn the names of others' services."""
-    site.swarm("secret", "create", "--collection", "/Shared", "logins", "-", data="# nobody\n")
+    login = f"ann:$5$salt${'a' * 43}"
+    site.swarm("secret", "create", "--collection", "/Shared", "logins", "-", data=login)
     site.swarm("secret", "create", "--collection", "/Shared", "token", "-", data="one")
     options = ("--secret", "token", "--route", "api.test:80,auth=logins", "--init")
     site.swarm("service", "create", "--name", "api", *options, "web:1")

@@ -6,6 +6,7 @@ import { cli, flag, nameFields } from "../src/lib/command";
 import { planDiff, specDiff } from "../src/lib/diff";
 import { bytes, relativeTime, shortImage } from "../src/lib/format";
 import { matcher, sortBy, visibleRange } from "../src/lib/lists";
+import { hashPassword } from "../src/lib/shacrypt";
 import { matchPath, path } from "../src/router/match";
 import { isAllowed } from "../src/session/permissions";
 
@@ -90,5 +91,17 @@ test("errors name fields instead of flags, except in commands", () => {
   assert.equal(
     nameFields("name it with --to, or add --force; run swarm volume restore --to x", fields),
     "name it with “Target”, or add --force; run swarm volume restore --to x",
+  );
+});
+
+test("password hashes are those of SHA-crypt", async () => {
+  // The first is the specification's example.
+  assert.equal(
+    await hashPassword("Hello world!", "saltstring"),
+    "$6$saltstring$svn8UoSVapNtMuq1ukKS4tPQd8iKwSMHWjl/O817G3uBnIFNjnQJuesI68u4OTLiBFdcbYEdFCoEOfaS35inz1",
+  );
+  assert.equal(
+    await hashPassword("é:".repeat(30), "0123456789abcdef"),
+    "$6$0123456789abcdef$ZG4mSzFB7uxWaWgmttfqlZSU..rCoNhvBxQVR5fIAMY9mrhuxlQh8LeNDNAmyr5CvGtL1Pnyf8Co6nEUnMf65.",
   );
 });

@@ -1031,10 +1031,6 @@ export interface Policy {
   UpdatedAt: string;
 }
 
-export interface PolicyChange {
-  Warnings: string[];
-}
-
 export interface PortBinding {
   HostPort: string;
 }
@@ -1139,6 +1135,33 @@ export interface Reason {
   Weakness: "volume" | "copy" | "constraint" | "capacity" | "quorum" | "name";
   Text: string;
   Remedy: string;
+}
+
+export interface RebootNode {
+  ID: string;
+  Name: string;
+  Reason: string;
+  Outages: RebootOutage[];
+}
+
+export interface RebootOutage {
+  Subject: string;
+  Message: string;
+}
+
+export interface RebootPlan {
+  Nodes: RebootNode[];
+  Skipped: RebootNode[];
+}
+
+export interface RebootRun {
+  State: string;
+  StartedAt: string;
+  Done: string[];
+  Left: string[];
+  Step: string;
+  Message: string;
+  IsCancelled: boolean;
 }
 
 export interface Recipe {
@@ -1527,6 +1550,23 @@ export interface Source {
   WaitingBranches: string[];
   Parent: string;
   Warnings: string[];
+}
+
+export interface StackPlan {
+  Steps: Step[];
+  Obstacles: string[];
+  Volumes: string[];
+  Fates: Fate[];
+}
+
+export interface Step {
+  Action: "convert" | "update" | "follow";
+  Volume: string;
+  Options: Record<string, string>;
+  ID: string;
+  NodeID: string;
+  UsedBytes: number | null;
+  Services: string[];
 }
 
 export interface Storage {

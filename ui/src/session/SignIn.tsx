@@ -16,6 +16,10 @@ export function SignIn() {
   const { isBusy, error, attempt } = useAttempt();
   const [form, setForm] = useState({ Provider: "", Username: "", Password: "", Code: "" });
   const [needsCode, setNeedsCode] = useState(false);
+  useEffect(() => {
+    setNeedsCode(false);
+    setForm((old) => ({ ...old, Code: "" }));
+  }, [form.Username]);
   const bind = (name: keyof typeof form) => ({
     value: form[name],
     onChange: (value: string) => setForm((old) => ({ ...old, [name]: value })),

@@ -1,6 +1,6 @@
-// The dialog that finds a page, stack, service or node by its name, and a service by its address.
+// The dialog that finds a page or an object by its name, and a service by its address.
 
-import { Boxes, Globe, Layers, type LucideIcon, Server } from "lucide-preact";
+import { Boxes, Globe, Layers, Server } from "lucide-preact";
 import { useState } from "preact/hooks";
 import { closeDialog, Dialog, openDialog } from "@/components/Dialog";
 import { shortUrl } from "@/lib/format";
@@ -9,13 +9,14 @@ import { nodeName, nodes, services, servicesByStack } from "@/live/store";
 import { navigate } from "@/router/location";
 import { href } from "@/router/match";
 import { visibleSections } from "./navigation";
+import { type Target, useObjects } from "./objects";
 
 const RESULTS_MAX = 10;
 
-type Target = [label: string, kind: string, icon: LucideIcon, href: string];
-
 function targets(): Target[] {
-  const pages = visibleSections().flatMap((section) => section.pages);
+  const pages = visibleSections().flatMap(({ label, icon, pages }) =>
+    pages[0] && pages[0].label !== label ? [{ label, icon, path: pages[0].path }, ...pages] : pages,
+  );
   const stacks = [...servicesByStack.value.keys()];
   return [
     ...pages.map(({ label, icon, path }): Target => [label, "Page", icon, `/ui${path}`]),
@@ -36,7 +37,7 @@ function Palette() {
   const [query, setQuery] = useState("");
   const [chosen, setChosen] = useState(0);
   const matches = matcher(shortUrl(query.trim()));
-  const found = targets()
+  const found = [...targets(), ...useObjects(Boolean(query))]
     .filter(([label, kind]) => matches(`${label} ${kind}`))
     .slice(0, RESULTS_MAX);
 
@@ -57,7 +58,7 @@ function Palette() {
         <input
           type="text"
           aria-label="Name"
-          placeholder="A page, stack, service, address or node"
+          placeholder="A page, an object or an address"
           value={query}
           onKeyDown={onKeyDown}
           onInput={(event) => {

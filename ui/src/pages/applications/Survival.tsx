@@ -2,28 +2,15 @@
 
 import { useResource } from "@/api/resource";
 import type { Fate } from "@/api/wire";
-import { type Status, StatusBadge } from "@/components/Badge";
+import { StatusBadge } from "@/components/Badge";
+import { Button } from "@/components/Button";
 import { Loaded } from "@/components/Notice";
 import { type Column, Table } from "@/components/Table";
-import { capitalize } from "@/lib/format";
+import { reportFailure } from "@/components/Toasts";
+import { EFFECTS, explain } from "./fates";
+import { replicate } from "./replicate";
 
 const REFRESH_MS = 30_000;
-const EFFECTS: Record<Fate["Effect"], Status> = {
-  "goes-on": { tone: "good", label: "Goes on" },
-  "fails-over": { tone: "plain", label: "Fails over" },
-  stops: { tone: "warn", label: "Stops" },
-};
-
-function explain({ Effect, LossSeconds, LostVolumes, Reasons }: Fate): string {
-  if (Effect === "goes-on") return "";
-  if (Effect === "stops") {
-    const remedies = new Set(Reasons.map(({ Remedy }) => `${capitalize(Remedy)}.`));
-    return `${capitalize(Reasons.map(({ Text }) => Text).join("; "))}. ${[...remedies].join(" ")}`;
-  }
-  const losses = LostVolumes.map((name) => `the content of volume ${name}`);
-  if (LossSeconds) losses.unshift(`up to ${LossSeconds} s of writes`);
-  return `It loses ${losses.join(" and ") || "no data"}.`;
-}
 
 const COLUMNS: Column<Fate>[] = [
   { title: "Node", width: "160px", value: ({ Node }) => Node },
@@ -36,7 +23,12 @@ const COLUMNS: Column<Fate>[] = [
   { title: "Details", wrap: true, value: explain },
 ];
 
-export function Survival({ of }: { of: { stack: string } | { service: string } }) {
+const lacksCopy = ({ Reasons, LostVolumes }: Fate) =>
+  LostVolumes.length > 0 || Reasons.some(({ Weakness }) => ["volume", "copy"].includes(Weakness));
+
+/** `denied` is why the user may not replicate a stack's volumes. */
+export function Survival(props: { of: { stack: string } | { service: string }; denied?: string }) {
+  const { of, denied } = props;
   const fates = useResource<Fate[]>("/applications/v1/survival", {
     query: of,
     everyMs: REFRESH_MS,
@@ -49,6 +41,14 @@ export function Survival({ of }: { of: { stack: string } | { service: string } }
             noun="nodes"
             title="If a node dies"
             prefix="fate"
+            toolbar={
+              "stack" in of &&
+              rows.some(lacksCopy) && (
+                <Button small denied={denied} onClick={reportFailure(() => replicate(of.stack))}>
+                  Replicate volumes
+                </Button>
+              )
+            }
             rows={rows}
             columns={COLUMNS}
             rowKey={({ Node }) => Node}

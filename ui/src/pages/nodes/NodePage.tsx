@@ -17,6 +17,7 @@ import { TaskTable } from "../tasks/TaskTable";
 import { Usage } from "../usage/Usage";
 import { activate, demote, drain, editLabels, pauseNode, promote, remove } from "./actions";
 import { roleOf } from "./Nodes";
+import { RebootButton, RebootNotice } from "./Reboots";
 
 const LIST: Link = ["Nodes", "/ui/nodes"];
 
@@ -37,6 +38,7 @@ export function NodePage({ params: { id = "", tab } }: PageProps) {
         ["Inspect", `${base}/inspect`],
       ]}
     >
+      <RebootNotice />
       {!tab && <History kind="node" id={id} name={nodeName(id)} />}
       {!tab && <Details node={node} />}
       {tab === "tasks" && <Usage scope={{ node: id }} denied={denied("container.stats")} />}
@@ -73,6 +75,7 @@ function Actions({ node }: { node: ClusterNode }) {
       >
         {isManager ? "Demote" : "Promote"}
       </Button>
+      <RebootButton node={node.ID} />
       <RemoveButton
         denied={
           denied("node.remove", node) ?? (isManager ? "Demote this manager first." : undefined)
@@ -97,6 +100,7 @@ function Details({ node }: { node: ClusterNode }) {
             Platform: Platform && `${Platform.OS}/${Platform.Architecture}`,
             Version: Engine?.EngineVersion,
             Availability: capitalize(node.Spec.Availability),
+            "Needs a reboot": node.Status.RebootNeeded,
             Collection: node.Collection,
             Joined: <Time at={node.CreatedAt} />,
             ID: <code>{node.ID}</code>,

@@ -6,7 +6,7 @@ import { Button } from "@/components/Button";
 import { openDialog } from "@/components/Dialog";
 import { Empty } from "@/components/Empty";
 import { Segments } from "@/components/Filters";
-import { Loading } from "@/components/Notice";
+import { Loading, Notice } from "@/components/Notice";
 import { Page } from "@/components/Page";
 import { type Column, Table } from "@/components/Table";
 import { bytes, cpus } from "@/lib/format";
@@ -18,6 +18,7 @@ import { adminOnly } from "@/session/rights";
 import { NodeLink } from "../common";
 import { NODES } from "../history/api";
 import { AddNode } from "./AddNode";
+import { RebootButton, RebootNotice } from "./Reboots";
 
 export function roleOf(node: ClusterNode): string {
   if (node.ID === leaderId.value) return "Leader";
@@ -72,20 +73,28 @@ export function Nodes() {
   const { data } = useResource<NodeStats[]>(NODES, { everyMs: STATS_MS });
   const stats = new Map(data?.map((row) => [row.ID, row]));
   if (!nodesById.value) return <Loading />;
+  const waiting = nodes.value
+    .filter(({ Status }) => Status.RebootNeeded)
+    .map(({ ID }) => nodeName(ID));
   return (
     <Page
       title="Nodes"
       actions={
-        <Button
-          kind="primary"
-          icon={Plus}
-          denied={adminOnly()}
-          onClick={() => openDialog(<AddNode />)}
-        >
-          Add node
-        </Button>
+        <>
+          <RebootButton />
+          <Button
+            kind="primary"
+            icon={Plus}
+            denied={adminOnly()}
+            onClick={() => openDialog(<AddNode />)}
+          >
+            Add node
+          </Button>
+        </>
       }
     >
+      <RebootNotice />
+      {waiting.length > 0 && <Notice>These nodes need a reboot: {waiting.join(", ")}.</Notice>}
       <Table
         noun="nodes"
         rows={nodes.value.filter((node) => !role || node.Spec.Role === role)}

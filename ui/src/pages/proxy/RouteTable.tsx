@@ -1,6 +1,6 @@
 // The HTTPS routes of all services or of some, with their certificates and recent traffic.
 
-import { Globe, Pencil, Plus, RefreshCw } from "lucide-preact";
+import { Globe, Lock, LockOpen, Pencil, Plus, RefreshCw } from "lucide-preact";
 import { type Resource, useResource } from "@/api/resource";
 import type { Route, ServiceRow } from "@/api/wire";
 import { type Status, StatusBadge } from "@/components/Badge";
@@ -15,6 +15,7 @@ import { adminOnly, denied } from "@/session/rights";
 import { RemoveButton } from "../common";
 import { Address } from "./Address";
 import { addRoute, editRoute, removeRoute, renew } from "./actions";
+import { editLogins } from "./logins";
 
 const TRAFFIC_MS = 2000;
 const PROBLEMS_SHOWN_MAX = 5;
@@ -55,34 +56,37 @@ function trafficColumn(title: string, of: (route: Route) => number, unit: string
 const columns = (hasService: boolean): (Column<Route> | false)[] => [
   {
     title: "Route",
+    wrap: true,
     value: nameOf,
     cell: (route) => (route.URL ? <Address url={route.URL} /> : nameOf(route)),
   },
   hasService && {
     title: "Service",
-    width: "16%",
+    width: "12%",
     optional: true,
     value: (route) => route.ServiceName,
     cell: (route) => <a href={href`/services/${route.ServiceName}`}>{route.ServiceName}</a>,
   },
   {
     title: "Tasks",
-    width: "120px",
+    width: "104px",
     value: (route) => statusOf(route).label,
     cell: (route) => <StatusBadge status={statusOf(route)} />,
   },
-  { title: "Certificate", optional: true, value: certificateOf },
+  { title: "Certificate", width: "13%", wrap: true, optional: true, value: certificateOf },
   trafficColumn("Rate", (route) => route.Traffic.RequestsPerSecond, "/s"),
   trafficColumn("Errors", (route) => 100 * route.Traffic.ErrorRatio, "%"),
   trafficColumn("Latency", (route) => 1000 * route.Traffic.LatencySeconds, " ms"),
   { title: "Waiting", width: "80px", optional: true, value: (route) => route.Traffic.Waiting },
-  { title: "Actions", width: "108px", cell: rowActions },
+  { title: "Actions", width: "140px", cell: rowActions },
 ];
 
 function rowActions(route: Route) {
   const service = servicesById.value?.get(route.ServiceID);
   if (!service || !route.Host) return null;
   const [name, reason] = [nameOf(route), denied("service.update", service)];
+  const hasLogin = route.Options.some((option) => option.startsWith("auth="));
+  const hasSignOn = route.Options.some((option) => option.startsWith("forward-auth="));
   const look = { kind: "quiet", small: true } as const;
   return (
     <>
@@ -94,6 +98,13 @@ function rowActions(route: Route) {
           onClick={() => renew(route.Host)}
         />
       )}
+      <Button
+        {...look}
+        icon={hasLogin || hasSignOn ? Lock : LockOpen}
+        label={`${hasLogin ? "Replace the logins of" : "Require a login for"} ${name}`}
+        denied={reason ?? (hasSignOn && "This route has single sign-on.")}
+        onClick={() => editLogins(service, route)}
+      />
       <Button
         {...look}
         icon={Pencil}

@@ -13,6 +13,7 @@ import { cli } from "@/lib/command";
 import { services } from "@/live/store";
 import { adminOnly } from "@/session/rights";
 import { RemoveButton } from "../common";
+import { DnsNames } from "./DnsNames";
 import { ProxyOffNotice, ProxyStatus, useProxy } from "./ProxyStatus";
 import { AddRouteButton, RouteTable } from "./RouteTable";
 
@@ -85,6 +86,7 @@ export function Routes() {
       <ProxyOffNotice proxy={proxy.data} />
       <RouteTable />
       {proxy.data?.Enabled && <ProxyStatus proxy={proxy.data} />}
+      {proxy.data?.Enabled && <DnsNames proxy={proxy.data} />}
       <Loaded of={domains}>
         {(rows) => (
           <Table

@@ -14,9 +14,9 @@ import { PROXY } from "./api";
 import {
   changeRoutes,
   checkRoute,
+  findRoute,
   formatRoute,
   formatRouteLabels,
-  hasRoute,
   routeName,
 } from "./labels";
 
@@ -41,7 +41,7 @@ const textOf = ({ address, port, options }: Values) =>
   formatRoute(address || "HOST", port || "PORT", options);
 
 /** What a stack's compose file needs after a change: the service's other routes too. */
-function ComposeLines(props: { service?: ServiceRow; add?: string; remove?: string }) {
+export function ComposeLines(props: { service?: ServiceRow; add?: string; remove?: string }) {
   const { service } = props;
   const { data } = useResource<Service>(service?.Stack && path`/services/${service.ID}`, {
     isCached: false,
@@ -54,7 +54,7 @@ async function saveRoute(service: ServiceRow, values: Values, remove?: string): 
   const add = checkRoute(values.address, values.port, values.options);
   const name = routeName(add);
   await update(service, (spec) => {
-    if (name !== remove && hasRoute(spec.Labels, name))
+    if (name !== remove && findRoute(spec.Labels, name))
       throw new Error(`The route ${name} of ${service.Name} already exists. Edit it instead.`);
     return { ...spec, Labels: changeRoutes(spec.Labels, { add, remove }) };
   });

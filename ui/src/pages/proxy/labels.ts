@@ -43,10 +43,10 @@ export function checkRoute(address: string, port: string, options = ""): string 
 const listRouteLabels = (labels: Labels = {}) =>
   Object.entries(labels).filter(([label]) => `${label}.`.startsWith(`${ROUTE_LABEL}.`));
 
-export function hasRoute(labels: Labels | undefined, name: string): boolean {
-  return listRouteLabels(labels).some(([, text]) =>
-    splitRoutes(text).map(routeName).includes(name),
-  );
+/** The text of a service's route, given its host and path. */
+export function findRoute(labels: Labels | undefined, name: string): string | undefined {
+  const routes = listRouteLabels(labels).flatMap(([, text]) => splitRoutes(text));
+  return routes.find((text) => routeName(text) === name);
 }
 
 /** The lines of a compose file with all routes of a service. */

@@ -1,4 +1,4 @@
-import { EthernetPort, Gauge, type LucideIcon } from "lucide-preact";
+import { EthernetPort, Gauge, type LucideIcon, Plus } from "lucide-preact";
 import { useResource } from "@/api/resource";
 import type { Network, Resources, Service, ServiceRow } from "@/api/wire";
 import { Labels } from "@/components/Badge";
@@ -9,7 +9,10 @@ import { bytes, cpus } from "@/lib/format";
 import { portsText } from "@/live/status";
 import { href, path } from "@/router/match";
 import { denied } from "@/session/rights";
+import { RemoveButton } from "../common";
+import type { FileKind } from "../files/file";
 import { RouteTable } from "../proxy/RouteTable";
+import { attachFile, detachFile } from "./files";
 import { editLimits, editPorts } from "./forms";
 
 function amounts({ NanoCPUs, MemoryBytes }: Resources = {}): string {
@@ -48,6 +51,31 @@ export function Settings({ row, service }: { row: ServiceRow; service: Service }
       {text}
     </Button>
   );
+  const files = (kind: FileKind, used: (readonly [id: string, name: string])[] = []) => {
+    const reason = denied("service.update", row);
+    return (
+      <span class="row">
+        {[...new Map(used)].map(([id, name]) => (
+          <span key={id} class="row">
+            <a href={href`/${kind}s/${id}`}>{name}</a>
+            <RemoveButton
+              name={`${kind} ${name}`}
+              denied={reason}
+              onClick={() => detachFile(row, kind, name)}
+            />
+          </span>
+        ))}
+        <Button
+          kind="quiet"
+          small
+          icon={Plus}
+          label={`Add a ${kind}`}
+          denied={reason}
+          onClick={() => attachFile(row, kind)}
+        />
+      </span>
+    );
+  };
   const container = task.ContainerSpec;
   const { data: networks } = useResource<Network[]>("/networks");
   const networkName = (id: string) => networks?.find(({ Id }) => Id === id)?.Name ?? id;
@@ -66,12 +94,12 @@ export function Settings({ row, service }: { row: ServiceRow; service: Service }
               Command: words.length > 0 && code([words.join(" ")]),
               Environment: code(container.Env) || undefined,
               Mounts: code(mounts) || undefined,
-              Secrets: links(
-                "secrets",
+              Secrets: files(
+                "secret",
                 container.Secrets?.map((file) => [file.SecretID, file.SecretName]),
               ),
-              Configs: links(
-                "configs",
+              Configs: files(
+                "config",
                 container.Configs?.map((file) => [file.ConfigID, file.ConfigName]),
               ),
               Limits: amounts(task.Resources?.Limits) || "None",

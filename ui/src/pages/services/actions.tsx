@@ -41,12 +41,16 @@ export function cannotScale(service: ServiceRow): string | undefined {
 }
 
 /** Says before a start that a volume is gone, since the tasks would then create an empty one. */
-function LostVolume({ service }: { service: ServiceRow }) {
-  const state = statesOf(useApplications({ service: service.ID }).data).get(service.ID)?.State;
-  if (state?.Cause !== "volume-missing") return null;
+export function LostVolumes({ of }: { of: { service: string } | { stack: string } }) {
+  const reasons = [...statesOf(useApplications(of).data).values()]
+    .filter(
+      ({ ID, State }) => State.Cause === "volume-missing" && ("stack" in of || ID === of.service),
+    )
+    .map(({ State }) => State.Reason);
+  if (!reasons.length) return null;
   return (
     <Notice tone="bad" title="Restore its volume first, to keep the data">
-      {state.Reason}
+      {reasons.join("\n")}
     </Notice>
   );
 }
@@ -59,7 +63,7 @@ export function scale(service: ServiceRow): void {
     description:
       service.Stack &&
       `The next deployment of the stack ${service.Stack} sets the number of its compose file, if that has one.`,
-    preview: () => <LostVolume service={service} />,
+    preview: () => <LostVolumes of={{ service: service.ID }} />,
     fields: { replicas: { label: "Replicas", kind: "number", initial, required: true } },
     command: ({ replicas }) => cli("service scale", `${service.Name}=${replicas}`),
     run: async ({ replicas }) => {
@@ -102,7 +106,7 @@ export function start(service: ServiceRow): void {
   openAction({
     title: `Start ${service.Name}`,
     verb: "Start",
-    preview: () => <LostVolume service={service} />,
+    preview: () => <LostVolumes of={{ service: service.ID }} />,
     description: "The service gets as many tasks as it had before it was stopped.",
     command: () => cli("service start", service.Name),
     run: async () => {

@@ -25,6 +25,7 @@ import { TaskTable } from "../tasks/TaskTable";
 import { Usage } from "../usage/Usage";
 import { VariableTable } from "../variables/VariableTable";
 import { remove, rollBack } from "./actions";
+import { Lifecycle } from "./Lifecycle";
 
 const Deployments = lazy(async () => (await import("./Deployments")).Deployments);
 const StackHistory = lazy(async () => (await import("../history/Requests")).StackHistory);
@@ -87,6 +88,7 @@ export function StackPage({ params: { name = "", tab: asked } }: PageProps) {
           >
             Roll back
           </Button>
+          <Lifecycle stack={name} services={services} application={application} />
           <RemoveButton
             denied={denied("service.remove", owner)}
             onClick={() => remove(name, source)}
@@ -127,7 +129,9 @@ export function StackPage({ params: { name = "", tab: asked } }: PageProps) {
       {!tab && services[0] && (
         <Usage scope={{ stack: name }} denied={denied("container.stats", owner)} />
       )}
-      {!tab && services[0] && <Survival of={{ stack: name }} />}
+      {!tab && services[0] && (
+        <Survival of={{ stack: name }} denied={denied("volume.update", owner)} />
+      )}
       {tab === "deployments" && (
         <Loaded of={followed}>
           {(found) => (

@@ -1,6 +1,6 @@
 import { ApiError, del, get, post } from "@/api/client";
 import { STACK_LABEL } from "@/api/labels";
-import type { Network, Plan, Service, Source, StoredFile } from "@/api/wire";
+import type { GitDeployment, Network, Plan, Service, Source, StoredFile } from "@/api/wire";
 import { openAction } from "@/components/action";
 import { reportFailure } from "@/components/Toasts";
 import { cli } from "@/lib/command";
@@ -9,6 +9,7 @@ import { navigate } from "@/router/location";
 import { path } from "@/router/match";
 import { listPreviews } from "../git/actions";
 import { unfollowIfAllowed } from "../git/data";
+import { shortCommit } from "../git/status";
 import { Changes } from "./Changes";
 
 /** Shows the plan of a rollback to a revision, by default the last one that has not failed. */
@@ -16,9 +17,12 @@ export const rollBack = reportFailure(async (stack: string, revision?: number) =
   const send = (query: { revision?: number; dryRun?: boolean }) =>
     post<Plan>(path`/stacks/v1/${stack}/rollback`, {}, { query });
   const plan = await send({ revision, dryRun: true });
+  const deployments = await get<GitDeployment[]>(path`/stacks/v1/${stack}/deployments`);
+  const target = deployments.find(({ Revision, Commit }) => Commit && Revision === plan.Restores);
   openAction({
     title: `Roll back ${stack} to revision ${plan.Restores}`,
     verb: "Roll back",
+    description: target && `That is commit ${shortCommit(target.Commit)}: ${target.Subject}`,
     wide: true,
     danger: plan.Changes.some((change) => change.Action === "remove"),
     plan,

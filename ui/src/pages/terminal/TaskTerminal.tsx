@@ -45,7 +45,10 @@ export function TaskTerminal({ service, tasks }: { service: ServiceRow; tasks: T
         <SelectFilter
           label="Task"
           param="task"
-          options={choices.map((t) => [t.ID, `${taskName(t)} on ${nodeName(t.NodeID)}`])}
+          options={choices.map((t) => [
+            t.ID,
+            `${taskName(t)} on ${nodeName(t.NodeID)}${isRunning(t) ? "" : " (ended)"}`,
+          ])}
         />
       }
     />

@@ -21,7 +21,11 @@ export interface Limit {
 const cores = (nanoCpus: number) => String(nanoCpus / 1e9);
 
 function counted(member: "Tasks" | "Ports", example: string): Limit {
-  const read = (text: string) => parseNumber(text, member);
+  const read = (text: string) => {
+    const count = parseNumber(text, member);
+    if (!Number.isInteger(count)) throw new Error(`${member}: “${text}” is not a whole number.`);
+    return count;
+  };
   const flag = `quota-${member.toLowerCase()}`;
   return { member, label: member, flag, example, read, write: String, show: String };
 }
