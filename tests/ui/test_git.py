@@ -215,7 +215,7 @@ def test_refused_commit_is_forced_and_its_result_is_listed(admin, site, server):
     repository.commit({})
     admin.open("/stacks/moved/deployments")
     expect(admin.main).to_contain_text("this commit has no compose file")
-    force = {"Even if the compose file or a variable is missing": True}
+    force = {"Even if it replaces another project, or a file or variable is missing": True}
     assert admin.act("Deploy again", force) == "swarm stack redeploy --force moved"
     expect(admin.main).to_contain_text("Removed services: moved_db")
 

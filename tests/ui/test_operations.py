@@ -60,6 +60,7 @@ def test_a_stack_is_stopped_started_and_replicated(site, admin, tmp_path):
 def test_a_member_gives_a_route_a_login_and_a_service_a_secret(site, new_tab):
     """The proxy accepts the hash that the browser has made."""
     site.swarm("proxy", "enable", "--issuer", "cluster")
+    site.swarm("image", "move", "--collection", "/Shared", "web:1")
     site.swarm("domain", "assign", "wiki.test", "/Shared")
     options = ("--collection", "/Shared", "--route", "wiki.test:80,hsts", "--init")
     site.swarm("service", "create", "--name", "wiki", *options, "web:1")
@@ -136,7 +137,7 @@ def test_a_worker_is_rebooted_after_its_outages_were_shown(site, admin, new_tab)
     admin.page.keyboard.press("Escape")
     admin.link("w1").click()
     admin.button("Reboot").click()
-    expect(admin.dialog).to_contain_text(re.compile("Outages.*w1: .*pinned"))
+    expect(admin.dialog).to_contain_text("w1: service pinned is down until the node is back")
     assert admin.submit() == "swarm node reboot w1"
     run = site.get("/reboots/v1/run")
     _eventually(lambda: site.get("/reboots/v1/run")["Done"] == ["w1"], within=300)

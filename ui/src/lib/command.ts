@@ -23,7 +23,7 @@ export function flag(name: string, value: string | readonly string[] | undefined
 
 /** Replaces flags in an error by the labels of the form's fields, except within a command. */
 export function nameFields(message: string, fields: Record<string, { label: string }>): string {
-  return message.replace(/\bswarm [^;\n]*|(?<= )--([a-z-]+)/g, (text, name = "") =>
+  return message.replace(/\bswarm [^;\n]*|(?<!\S)--([a-z-]+)/g, (text, name = "") =>
     Object.hasOwn(fields, name) ? `“${fields[name]?.label}”` : text,
   );
 }

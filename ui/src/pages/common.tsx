@@ -11,7 +11,7 @@ import { Empty } from "@/components/Empty";
 import type { FieldSpec } from "@/components/Field";
 import { Loaded, Loading, Notice } from "@/components/Notice";
 import { type Link, Page } from "@/components/Page";
-import { nodeName, nodes, nodesById, services } from "@/live/store";
+import { nodeName, nodes, nodesById } from "@/live/store";
 import { navigate, pathname } from "@/router/location";
 import { href } from "@/router/match";
 
@@ -85,20 +85,20 @@ export async function servicesUsing(uses: (spec: ServiceSpec) => unknown): Promi
 }
 
 /** The API has a phrase in place of the services that the user may not see. */
-export function ServiceLinks({ names }: { names: readonly string[] }) {
+export function ServiceLinks({ names, empty = "–" }: { names: readonly string[]; empty?: string }) {
+  if (!names.length) return <span class="muted">{empty}</span>;
   return (
-    <div class="row">
-      {[...names].sort().map((name) =>
-        services.value.some(({ Name }) => Name === name) ? (
-          <Button key={name} small href={href`/services/${name}`}>
-            {name}
-          </Button>
-        ) : (
+    <span class="links">
+      {names.map((name) =>
+        name.startsWith("(") ? (
           <span key={name}>{name}</span>
+        ) : (
+          <a key={name} href={href`/services/${name}`}>
+            {name}
+          </a>
         ),
       )}
-      {!names.length && <span class="muted">No service uses it.</span>}
-    </div>
+    </span>
   );
 }
 
@@ -108,7 +108,11 @@ export function UsedBy({ uses }: { uses: (spec: ServiceSpec) => unknown }) {
       <Loaded of={useResource<Service[]>("/services", { on: ["stack"] })}>
         {(services) => (
           <ServiceLinks
-            names={services.filter(({ Spec }) => uses(Spec)).map(({ Spec }) => Spec.Name)}
+            empty="No service uses it."
+            names={services
+              .filter(({ Spec }) => uses(Spec))
+              .map(({ Spec }) => Spec.Name)
+              .sort()}
           />
         )}
       </Loaded>

@@ -79,7 +79,7 @@ export const filePage = (kind: FileKind) =>
                 />
               </Card>
               <Card title="Used by">
-                <ServiceLinks names={file.UsedBy ?? []} />
+                <ServiceLinks empty="No service uses it." names={file.UsedBy ?? []} />
               </Card>
             </div>
             {kind === "config" && <Content data={file.Spec.Data} />}

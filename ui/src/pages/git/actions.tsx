@@ -41,8 +41,8 @@ export function redeploy(source: Source): void {
     fields: {
       force: {
         kind: "checkbox",
-        label: "Even if the compose file or a variable is missing",
-        hint: "This also confirms a switch to Compose mode, or to another project.",
+        label: "Even if it replaces another project, or a file or variable is missing",
+        hint: "A pasted file counts as another project. This also confirms a switch to Compose mode.",
       },
     },
     command: ({ force }) => cli("stack redeploy", Boolean(force) && "--force", stack),

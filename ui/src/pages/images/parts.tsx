@@ -20,19 +20,6 @@ export function ImageLinks({ names }: { names: readonly string[] }) {
   );
 }
 
-export function ServiceLinks({ names }: { names: readonly string[] }) {
-  if (!names.length) return <span class="muted">–</span>;
-  return (
-    <span class="links">
-      {names.map((name) => (
-        <a key={name} href={href`/services/${name}`}>
-          {name}
-        </a>
-      ))}
-    </span>
-  );
-}
-
 /** A field for a collection in which the user has an action. With `automatic`, it may be empty. */
 export async function collectionChoice(action: string, automatic?: string): Promise<FieldSpec> {
   const options = (await collectionsWith(action)).map((path) => [path, path] as const);

@@ -173,7 +173,7 @@ function LeftVolumes({ id }: { id: string }) {
     ({ Name, Use }) => `Volume ${Name} of ${Use?.Services.join(", ") || "another collection"}`,
   );
   return (
-    <Notice tone="warn" title="These services lose access to their data">
+    <Notice tone="warn" title="Services use these volumes of this node">
       {lines.join("\n")}
     </Notice>
   );

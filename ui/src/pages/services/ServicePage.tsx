@@ -22,7 +22,7 @@ import { RouteTable } from "../proxy/RouteTable";
 import { TaskTable } from "../tasks/TaskTable";
 import { TaskTerminal } from "../terminal/TaskTerminal";
 import { Usage } from "../usage/Usage";
-import { cannotScale, edit, remove, restart, rollBack, scale, start, stop } from "./actions";
+import { cannotRestart, cannotScale, edit, remove, restart, rollBack, scale, start, stop } from "./actions";
 import { ServiceNotice } from "./Notices";
 import { Revisions } from "./Revisions";
 import { Runs } from "./Runs";
@@ -130,10 +130,7 @@ function Actions(props: { row: ServiceRow; service?: Service; runsOnce?: boolean
       </Button>
       <Button
         icon={runsOnce ? Play : RotateCw}
-        denied={
-          reason ??
-          (idle || (isStopped && !runsOnce && "The service is stopped. Start it instead."))
-        }
+        denied={runsOnce ? reason : cannotRestart(row)}
         onClick={() => (runsOnce ? runAgain : restart)(row)}
       >
         {runsOnce ? "Run now" : "Restart"}

@@ -12,7 +12,7 @@ import { href } from "@/router/match";
 import { denied } from "@/session/rights";
 import { formatMoment } from "../history/HistoryChart";
 import { AddressLinks } from "../proxy/Address";
-import { cannotScale, restart, scale } from "./actions";
+import { cannotRestart, cannotScale, restart, scale } from "./actions";
 
 export function Replicas({ running = 0, desired = 0 }: { running?: number; desired?: number }) {
   return (
@@ -113,7 +113,7 @@ function rowActions(service: ServiceRow) {
         {...look}
         icon={RotateCw}
         label={`Restart ${service.Name}`}
-        denied={denied("service.update", service)}
+        denied={cannotRestart(service)}
         onClick={() => restart(service)}
       />
     </>

@@ -40,6 +40,12 @@ export function cannotScale(service: ServiceRow): string | undefined {
   return denied("service.update", service);
 }
 
+export function cannotRestart(service: ServiceRow): string | undefined {
+  if (service.Stopped && !service.Desired) return "The service is stopped. Start it instead.";
+  if (service.Mode === "replicated" && !service.Replicas) return "The service has 0 replicas.";
+  return denied("service.update", service);
+}
+
 /** Says before a start that a volume is gone, since the tasks would then create an empty one. */
 export function LostVolumes({ of }: { of: { service: string } | { stack: string } }) {
   const reasons = [...statesOf(useApplications(of).data).values()]

@@ -9,7 +9,7 @@ import { Time } from "@/components/Time";
 import { cli } from "@/lib/command";
 import { bytes, capitalize, plural } from "@/lib/format";
 import { denied } from "@/session/rights";
-import { ServiceLinks } from "../parts";
+import { ServiceLinks } from "../../common";
 import { DatabaseNotice, NotCovered } from "../scanning/notices";
 import { SeveritySummary } from "../scanning/Severity";
 import { copiesOf } from "../store";

@@ -17,8 +17,7 @@ import { bytes, shortId } from "@/lib/format";
 import { lines } from "@/lib/pairs";
 import { durationText, parseDuration, parseSize } from "@/lib/units";
 import { path } from "@/router/match";
-import { RemoveButton } from "../../common";
-import { ServiceLinks } from "../parts";
+import { RemoveButton, ServiceLinks } from "../../common";
 
 const CACHE = "/registry/v1/cache";
 const POLL_MS = 10_000;
