@@ -134,9 +134,11 @@ def test_restore_dialog_offers_a_time_if_the_volume_has_a_log(site, admin, tmp_p
     admin.button(f"Restore {backup['ID'][:12]}").click()
     admin.dialog.get_by_label("Time").fill("2098-06-15T14:02:03")
     expect(admin.dialog).to_contain_text(re.compile(r"volume restore --at 2098-06-1.T..:..:03"))
+    admin.fill({"To another volume": "ledger"})
     with admin.page.expect_request("**/volumes/restore?*") as sent:
         admin.dialog.get_by_role("button", name="Restore", exact=True).click()
     seconds = admin.page.evaluate("new Date(2098, 5, 15, 14, 2, 3).getTime() / 1000")
     body = sent.value.post_data_json
     assert (body["BackupID"], body["Before"]) == (backup["ID"], seconds)
+    assert body["Force"] is False, "that would skip the guard for services with several volumes"
     expect(admin.dialog).to_contain_text("unless the backup's log has that time")

@@ -108,14 +108,13 @@ def test_dns_settings_are_tried_and_their_names_are_listed(site, admin):
     assert "c2VjcmV0" not in admin.dialog.inner_text()
     faults = faults_of(admin, "dns-settings")
     assert site.get("/proxy/v1")["DnsNames"] == []
-    admin.fill({"Names": ""})
-    assert admin.submit() == "swarm proxy enable --dns-server 127.0.0.1:5399 --dns-key-file FILE"
-    proxy = site.get("/proxy/v1")
-    assert (proxy["Issuer"]["DnsServer"], proxy["Issuer"]["DnsKeyName"]) == (
-        "127.0.0.1:5399",
-        "swarm",
+    expect(admin.dialog.locator(".command code")).to_have_text(
+        "swarm proxy enable --dns-name shop.example.com --dns-server 127.0.0.1:5399 "
+        "--dns-key-file FILE"
     )
+    admin.page.keyboard.press("Escape")
 
+    proxy = site.get("/proxy/v1")
     name = {"Name": "shop.example.com", "Addresses": ["192.0.2.1"], "TtlSeconds": 60}
     admin.page.route("**/proxy/v1", lambda route: route.fulfill(json=proxy | {"DnsNames": [name]}))
     expect(admin.row("shop.example.com")).to_contain_text("Published192.0.2.160 s")

@@ -46,7 +46,6 @@ const reboot = reportFailure(async (node: string | undefined) => {
   const all = await get<RebootPlan>(PLAN, { query: { node } });
   const needed = node ? all : await get<RebootPlan>(PLAN, { query: { ifNeeded: true } });
   const planOf = (ifNeeded?: string) => (ifNeeded ? needed : all);
-  const initial = needed.Nodes.length ? "on" : "";
   openAction<string>({
     title: node ? `Reboot ${nodeName(node)}` : "Reboot the nodes in turn",
     verb: "Reboot",
@@ -55,7 +54,7 @@ const reboot = reportFailure(async (node: string | undefined) => {
       "A node first hands over its tasks and replicated volumes. Its standalone containers stop. The first failure ends the run.",
     fields: node
       ? {}
-      : { "if-needed": { label: "Only those that need it", kind: "checkbox", initial } },
+      : { "if-needed": { label: "Only those that need it", kind: "checkbox", initial: "on" } },
     preview: (values) => <Turns plan={planOf(values["if-needed"])} />,
     command: (values) =>
       cli(
