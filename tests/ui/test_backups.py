@@ -117,6 +117,7 @@ def test_members_back_up_and_restore_only_their_volumes(site, admin, new_tab, tm
     admin.link("volume/payroll").click()
     expect(admin.main.get_by_role("alert")).to_contain_text("payroll on m1 has failed")
     assert faults == []
+    (tmp_path / "unmounted").rename(tmp_path / "target")  # The next test needs it.
 
 
 def test_restore_dialog_offers_a_time_if_the_volume_has_a_log(site, admin, tmp_path):

@@ -80,7 +80,9 @@ function ActionDialog<K extends string>({ action }: { action: Action<K> }) {
     setState({ isBusy: true });
     const [number, change] = [opened, { accepted: harms, warnings: new Set<string>() }];
     const isShown = () => isOpen.current && number === opened;
-    const listNew = () => [...change.warnings].filter((warning) => !foreseen.includes(warning));
+    // The API repeats an accepted harm as a warning.
+    const listNew = () =>
+      [...change.warnings].filter((text) => !foreseen.includes(text) && !isAmong(harms, text));
     try {
       const result = await runChange(change, () => action.run(values));
       const [warnings, text] = [listNew(), typeof result === "string" ? result : ""];
@@ -166,7 +168,7 @@ function ActionDialog<K extends string>({ action }: { action: Action<K> }) {
 }
 
 const isAmong = (harms: readonly Consequence[], text: string) =>
-  harms.some(({ Message }) => Message === text);
+  harms.some(({ Message }) => Message.startsWith(text));
 
 function Warnings({ texts = [] }: { texts?: readonly string[] }) {
   return texts.length ? <Notice tone="warn">{texts.map(capitalize).join("\n")}</Notice> : null;

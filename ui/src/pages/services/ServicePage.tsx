@@ -22,7 +22,17 @@ import { RouteTable } from "../proxy/RouteTable";
 import { TaskTable } from "../tasks/TaskTable";
 import { TaskTerminal } from "../terminal/TaskTerminal";
 import { Usage } from "../usage/Usage";
-import { cannotRestart, cannotScale, edit, remove, restart, rollBack, scale, start, stop } from "./actions";
+import {
+  cannotRestart,
+  cannotScale,
+  edit,
+  remove,
+  restart,
+  rollBack,
+  scale,
+  start,
+  stop,
+} from "./actions";
 import { ServiceNotice } from "./Notices";
 import { Revisions } from "./Revisions";
 import { Runs } from "./Runs";
