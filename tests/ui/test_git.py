@@ -144,6 +144,8 @@ def test_a_dockerfile_with_a_wrong_token_a_failed_build_drift_and_a_preview(site
     expect(admin.dialog).to_contain_text("asks for a valid token")
     admin.fill({"Create it despite the problems": True})
     admin.dialog.get_by_role("button", name="Create").click()
+    expect(admin.dialog.locator(".outcome")).to_contain_text("The token is sent without encryption")
+    admin.dialog.get_by_role("button", name="Done").click()
     expect(admin.main).to_contain_text("asks for a valid token")
     faults = faults_of(admin, "git-unreadable")
     admin.act("Git settings", {"Access token": TOKEN, "Check every": "1s"})
