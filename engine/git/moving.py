@@ -19,7 +19,7 @@ from manager.git.moving import move_with_source
 from manager.store import Transaction
 from manager.trust.review import Review
 from proto.access.collections import COLLECTION_PARAMETER, parse_collection
-from proto.deployments.stacks import WireStackMove
+from proto.deployments.movewire import WireStackMove
 from proto.errors import InvalidError
 from proto.parsing.names import is_volume_name
 

@@ -31,7 +31,8 @@ from proto.deployments.gitwire import (
     WireVariable,
     WireVariables,
 )
-from proto.deployments.stacks import WireStackMove, check_stack_name
+from proto.deployments.movewire import WireStackMove
+from proto.deployments.stacks import check_stack_name
 from proto.late import LateName, call_late
 from proto.objects import GitDeployment, StackSource
 

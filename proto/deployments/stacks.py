@@ -5,8 +5,6 @@ from __future__ import annotations
 import re
 from enum import StrEnum
 
-import msgspec
-
 from proto.errors import InvalidError
 from proto.text import printable
 
@@ -41,20 +39,6 @@ class Substitution(StrEnum):
     """Another value in a `.env` that tasks get as a file."""
     EMPTY = "empty"
     DEFAULT = "default"
-
-
-class WireStackMove(msgspec.Struct, kw_only=True, rename="pascal"):
-    """What a move of a stack from `Sources` to `Collection` does.
-
-    `Moved` is what goes with its own objects. `Gains` and `Losses` are subjects with their roles.
-    """
-
-    sources: list[str]
-    collection: str
-    moved: list[str]
-    gains: list[str]
-    losses: list[str]
-    warnings: list[str]
 
 
 def check_stack_name(name: str) -> None:

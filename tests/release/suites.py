@@ -178,6 +178,15 @@ OTHERS = (
         programs=CONDA,
     ),
     Suite("databases", 15, (f"{_PYTEST} tests/long/databases",), programs=CONDA),
+    Suite(
+        "templates",
+        12,
+        (
+            f"{_PYTEST} tests/long/application/test_template.py",
+            f"{_PYTEST} tests/long/application/test_starters.py",
+        ),
+        programs=CONDA,
+    ),
     Suite("failovers", 5, (f"SWARM_FAILOVERS=6 {_PYTEST} -s tests/long/failovers/test_whole.py",)),
     Suite(
         "target-cuts",

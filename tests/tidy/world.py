@@ -15,7 +15,7 @@ OUTSIDE = {
         manager/controllers/certificates/program.py manager/controllers/s3/child.py
         manager/controllers/dnsnames/program.py manager/controllers/dnsnames/rfc2136.py
         node/install/ node/process/shutdown.py node/standin/program.py
-        worker/backups/pump.py
+        worker/backups/pump.py stack/templates/catalog.py
     """,
     "the data plane, which `node.main` creates and passes to the node": """
         overlay/ resolver/ node/reserves/ worker/history/ worker/images/ worker/proxy/

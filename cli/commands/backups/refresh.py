@@ -49,7 +49,7 @@ REFRESH = Spec(
         Flag("from", "string", "The stack whose backups are used"),
         Flag("yes", "", "Do not prompt for confirmation", "y"),
     ),
-    "[OPTIONS] --from STACK STACK [VOLUME...]",
+    "[OPTIONS] STACK [VOLUME...]",
     least=1,
     most=None,
 )

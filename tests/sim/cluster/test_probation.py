@@ -312,7 +312,8 @@ def _check_reports(site):
     plot, version = site.plot, site.read_version()
     statuses = site.statuses.get(version, [])
     state, alerts = site.read_state(), site.list_alerts() - {"update-rolled-back"}
-    doctor = site.cluster.run(site.host, "doctor").output
+    said = site.cluster.run(site.host, "doctor").output.splitlines()
+    doctor = " ".join(line for line in said if "If node" not in line)  # Its tasks are constrained.
     if version != "new" or plot.version == "good":
         if plot.event == "scanner" and not plot.pause and version == "new":
             assert (state, alerts) == ("Failing", {"route-errors"})

@@ -103,6 +103,7 @@ def test_every_operand_is_known() -> None:
     no_names = {"COMMAND", "ARG", "HOST", "HOST:PORT", "TARGET_IMAGE[:TAG", "SHELL"}
     no_names |= {"LOCAL_PORT:]PORT", "REVISION", "ACTION", "OBJECT", "CODE", "URL"}
     no_names |= {"VULNERABILITY", "WEBHOOK", "REGISTRY", "DOMAIN", "ALERT", "TARGET", "SNAPSHOT"}
+    no_names |= {"TEMPLATE", "FOLDER", "WORD"}
     context = main.click.Context(root, info_name="swarm")
     for table in main.TABLES:
         group = root

@@ -13,7 +13,7 @@ from manager.control.stacks.moving.move import Move
 from manager.store import View
 from manager.store.volumes.locations import list_data_nodes
 from proto.access.collections import ancestors, collection_of_node
-from proto.deployments.stacks import WireStackMove
+from proto.deployments.movewire import WireStackMove
 from proto.monitoring.checks import some_of
 from proto.objects import Service
 from proto.states import TaskState
