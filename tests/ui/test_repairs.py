@@ -258,7 +258,7 @@ def lose_volume(shop):
     expect(tab.row(f"Backup of volume {volume}").first).to_contain_text(
         re.compile("Done.*just now")
     )
-    expect(shop.find_row()).to_contain_text("just now")
+    expect(shop.find_row()).to_contain_text("On the same disk")
     steer_database(shop, "Stop", "Stopped")
     expect(tab.row("Stopping")).to_have_count(0)
     tab.go("Volumes")
