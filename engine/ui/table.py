@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 from engine.convert.compose import COMPOSE_BYTES_MAX, WireCompose, WireConverted
 from engine.convert.usage import WireSample, WireUsage
 from engine.gate.route import Body, Consistency, Doc, Route
-from engine.gate.targets import listed, whole
+from engine.gate.targets import listed
 from engine.http.transport.frames import JSON_LINES_TYPE
 from engine.routes.services.stacks import ANY_STACK
 from proto.deployments.templatewire import TEMPLATES_PATH, WireTemplate, WireTemplateProject
@@ -45,12 +45,12 @@ ROUTES = (
     ),
     Route(
         *("GET", TEMPLATES_PATH, call_late(engine.ui.templates.list_templates)),
-        *("stack.deploy", whole("stack")),
+        *("stack.deploy", listed("stack")),
         doc=Doc("List the templates of the cluster's catalog.", response=list[WireTemplate]),
     ),
     Route(
         *("GET", f"{TEMPLATES_PATH}/project", call_late(engine.ui.templates.translate)),
-        *("stack.deploy", whole("stack")),
+        *("stack.deploy", listed("stack")),
         doc=Doc(
             "Translate a template into the files of a project; it changes nothing.",
             query={"name": "The template.", "host": "The application's host name."},

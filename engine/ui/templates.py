@@ -10,6 +10,7 @@ from aiohttp import web
 
 from engine.convert.compose import MEMORY_BYTES_MAX
 from engine.gate.call import principal_of
+from engine.gate.visibility import visibility_of
 from engine.http.feature_state import SHARED
 from engine.http.requests import backend_of
 from engine.ui.conversions import Conversions, in_child
@@ -50,6 +51,7 @@ async def translate(request: web.Request) -> web.StreamResponse:
 
 
 async def _ask_child(request: web.Request, name: str, host: str) -> web.StreamResponse:
+    visibility_of(request)  # The gate requires it; the catalog is the same for all who deploy.
     backend = backend_of(request)
     address = backend.control().view().require_cluster().spec.labels.get(CATALOG_LABEL)
     if not address:

@@ -1,6 +1,7 @@
 """Applications from git, delivered in the browser."""
 
 import re
+from types import SimpleNamespace
 
 import pytest
 from playwright.sync_api import expect
@@ -9,7 +10,7 @@ from lab.image import make_rootfs_tar
 from lab.switch import CLIENT_ADDRESS
 from tests.integration.cluster.conftest import _eventually
 from tests.long.application.images import make_image
-from tests.support.gitcluster import DOCKERFILE
+from tests.support.gitcluster import DOCKERFILE, GitCluster
 from tests.support.gitserver import run_git_server
 from tests.ui.callers import signed_in
 from tests.ui.site import PASSWORD
@@ -235,13 +236,20 @@ services:
 """
 
 
-def test_a_template_becomes_an_application_whose_login_can_be_read(site, server, admin):
+def test_a_template_becomes_an_application_whose_login_can_be_read(site, server, admin, tmp_path):
     """The review names its access to the host."""
     catalog = server.create("catalog")
     (catalog.path / "templates/compose").mkdir(parents=True)
     catalog.commit({"templates/compose/notes.yaml": NOTES})
     site.swarm("update", "--catalog", catalog.url)
     assert "Notes for a team" in site.swarm("template", "search", "team")
+    site.swarm("user", "create", "tess")
+    asked = SimpleNamespace(manager="m1", host=site.cluster.host, lab=site.cluster.lab)
+    site.swarm("client", "create", "tess", "--user=tess", f"--output={tmp_path}/tess")
+    assert (
+        "Notes for a team"
+        in GitCluster.as_user(asked, tmp_path / "tess", "template", "search").stdout
+    )
     fill_application(admin, "Template", {"Search": "team", "Host name": "notes.test"})
     admin.main.get_by_label("Template", exact=True).select_option("notes")
     assert faults_of(admin, "template") == []

@@ -184,6 +184,8 @@ def test_lists_streams_and_reports_show_only_visible_objects(world):
         "/applications/v1/progress",
         "/applications/v1/survival",
         "/applications/v1/replication",
+        "/templates/v1",
+        "/templates/v1/project",
     }
     paths = [f"{r.path}?{query}{extra.get(r.path, '')}" for r in listing if r.path not in named]
     hidden = world.task("hidden")["ServiceID"]
