@@ -286,7 +286,7 @@ def _choose_backup(
             raise InvalidError("specify either --id or --at, unless the backup's log has that time")
         return row, named
     if on_node and node is not None and is_up(view, node.id):
-        if lost := list_lost(view, rows, on_node):
+        if lost := [row for row in list_lost(view, rows, on_node) if row not in on_node]:
             _refuse_namesakes([*lost, *on_node])
     elif not on_node and len({row.node_id for row in rows}) > 1 and node is not None:
         _refuse_namesakes(rows)

@@ -99,6 +99,18 @@ def test_database_that_would_get_another_password_is_refused(cluster):
     assert [note.read_text() for note in list_notes(cluster, "staging")] == ["staging", "shop"]
 
 
+def test_refresh_works_while_the_source_is_down(cluster):
+    """It needs only the backups."""
+    for stack, node in (("shop", "n2"), ("staging", "n3")):
+        deploy(cluster, stack, deploy={"placement": {"constraints": [f"node.hostname=={node}"]}})
+    list_notes(cluster, "shop")[0].write_text("shop")
+    cluster.require("n1", "backup-target run")
+    Player(cluster).perform("after 0 unplug n2 for 900")
+    cluster.wait(30)
+    cluster.require("n1", f"{REFRESH} --yes rows")
+    assert list_notes(cluster, "staging")[0].read_text() == "shop"
+
+
 def test_production_gets_the_images_of_staging(cluster):
     """As a deployment that can be rolled back."""
     deploy(cluster, "shop")
