@@ -17,7 +17,7 @@ from proto.images.storenames import store_name
 from proto.routing.routes import ROUTE_LABEL, route_labels, split_routes
 from proto.services.choices import BACKUP_LABEL
 from stack.loading.manifest import Manifest
-from stack.starter.folder import EXPOSE
+from stack.starter.folder import list_exposed_ports
 
 DEFAULT_PORT = 80
 _PREVIEW_OOM_SCORE = 900
@@ -158,7 +158,7 @@ def add_route(manifest: Manifest, job: CommitJob, read_dockerfile: Callable[[Any
     ports = [
         *(port.get("target") for port in service.get("ports", ())),
         *(str(port).partition("/")[0] for port in service.get("expose", ())),
-        *reversed(EXPOSE.findall(read_dockerfile(service["build"]) if "build" in service else "")),
+        *list_exposed_ports(read_dockerfile(service["build"]) if "build" in service else ""),
     ]
     if job.origin:  # The proxy speaks plain HTTP with tasks.
         ports.sort(key=lambda port: str(port) == _HTTPS_PORT)

@@ -10,7 +10,14 @@ from typing import NamedTuple
 from proto.errors import InvalidError
 
 STATIC_IMAGE, STATIC_ROOT = "nginx:alpine", "/usr/share/nginx/html"
-EXPOSE = re.compile(r"^[ \t]*EXPOSE[ \t]+([0-9]{1,5})\b", re.IGNORECASE | re.MULTILINE)
+_FROM = re.compile(
+    r"^[ \t]*FROM[ \t]+(?:--\S+[ \t]+)*(\S+)(?:[ \t]+AS[ \t]+(\S+))?", re.IGNORECASE | re.MULTILINE
+)
+_EXPOSE = re.compile(r"^[ \t]*EXPOSE[ \t]+(.*)", re.IGNORECASE | re.MULTILINE)
+_ASSIGNMENT = re.compile(
+    r"""(?:\b(?:ENV|ARG)[ \t]+(\w+)[ \t]+|\b(\w+)=)["']?(\d{1,5})\b""", re.IGNORECASE
+)
+_PORT = re.compile(r"(?:(\d{1,5})|\$\{?(\w+)(?::-(\d{1,5}))?\}?)(?:/tcp)?", re.IGNORECASE)
 _PROCFILE = re.compile(r"^web:[ \t]*(\S.*?)\s*$", re.MULTILINE)
 
 
@@ -51,10 +58,16 @@ class Folder(NamedTuple):
         return [f"FROM {image}", "WORKDIR /app", "COPY . .", *arguments]
 
 
-def find_exposed_port(dockerfile: str) -> str:
-    """Return the port of a Dockerfile's last `EXPOSE`, other than that of HTTPS; "" if none."""
-    ports = [port for port in EXPOSE.findall(dockerfile) if port != "443"]
-    return ports[-1] if ports else ""
+def list_exposed_ports(dockerfile: str) -> list[str]:
+    """Return the TCP ports of a Dockerfile's image, those of its last `EXPOSE` first."""
+    stages = list(_FROM.finditer(dockerfile))
+    names = {stage[2].lower() for stage in stages[:-1] if stage[2]}
+    start = stages[-1].start() if stages and stages[-1][1].lower() not in names else 0
+    values = {first or second: value for first, second, value in _ASSIGNMENT.findall(dockerfile)}
+    lines = reversed(_EXPOSE.findall(dockerfile[start:]))
+    found = (_PORT.fullmatch(word.strip("\"'")) for line in lines for word in line.split())
+    ports = (port[1] or values.get(port[2]) or port[3] for port in found if port)
+    return list(filter(None, ports))
 
 
 def format_command(command: str) -> str:

@@ -18,7 +18,7 @@ from proto.routing.routes import ROUTE_LABEL, read_routes
 from proto.text import system_reason
 from stack.compose.projectname import find_project_name
 from stack.loading.filenames import DEFAULT_FILES
-from stack.starter.folder import Folder, UnclearStartError, find_exposed_port
+from stack.starter.folder import Folder, UnclearStartError, list_exposed_ports
 from stack.starter.proposal import (
     DOCKERFILES,
     IGNORE_FILE,
@@ -48,6 +48,8 @@ def start_project(console: Console, flags: Flags, stack: str) -> None:
         files = {DOCKERFILES[0]: dockerfile, IGNORE_FILE: complete_ignore_file(folder)}
     if not dockerfile:
         raise NoFilesError
+    if ".env" in folder.names and IGNORE_FILE not in {*folder.names, *files}:
+        files[IGNORE_FILE] = ".env\n"  # The service gets it as its environment.
     variables = EnvFiles(folders=[str(directory)]).read_variables()
     name = stack or find_project_name([], variables, str(directory))
     if console.engine.get("/services", stack_filter(name)):
@@ -63,7 +65,7 @@ def _write_files(console: Console, flags: Flags, files: Mapping[str, str]) -> No
         console.line(f"# {path}\n{text}")
     if flags.is_on("dry-run"):
         raise CommandError("a dry run needs these files: run swarm up to write them")
-    if IGNORE_FILE in files and not flags.is_on("yes"):
+    if DOCKERFILES[0] in files and not flags.is_on("yes"):
         console.write("Write these files, and deploy? [y/N] ")
         console.flush()
         if sys.stdin.readline().strip().lower() not in {"y", "yes"}:
@@ -95,7 +97,8 @@ def _propose(folder: Folder) -> str:
 def _write_compose_file(route: str, dockerfile: str) -> str:
     if not route:
         return _COMPOSE_FILE
-    route = route if ":" in route else f"{route}:{find_exposed_port(dockerfile) or 80}"
+    port = next((port for port in list_exposed_ports(dockerfile) if port != "443"), "80")
+    route = route if ":" in route else f"{route}:{port}"
     for error in read_routes({ROUTE_LABEL: route})[1]:
         raise CommandError(error)
     label = json.dumps(route.replace("$", "$$"))

@@ -29,6 +29,7 @@ if TYPE_CHECKING:
 
 _COLUMNS = ("Name", "Description")
 _TEMPLATES = Listing({name: name.upper() for name in _COLUMNS}, _COLUMNS)
+_CONFLICT = ".conflict"
 _CATALOG = Flag("catalog", "url", "The git address of a catalog (default: the cluster's)")
 
 
@@ -85,14 +86,23 @@ def _update(console: Console, _flags: Flags, _arguments: list[str]) -> None:
     )
     merged, conflicts = {}, []
     for path in (path for path, text in new.files.items() if text != old.files.get(path)):
-        merged[path], is_clean = _merge(path, old.files.get(path, ""), new.files[path])
-        conflicts += [] if is_clean else [path]
+        if path in old.files and not Path(path).exists():
+            continue  # Its user has removed it.
+        text, is_clean = _merge(path, old.files.get(path, ""), new.files[path])
+        # Marks make a compose file invalid, but another file would be deployed with them.
+        is_main = path == COMPOSE_FILES[0]
+        merged[path if is_clean or is_main else path + _CONFLICT] = text
+        conflicts += [path] if is_main and not is_clean else []
     _write_files(Path(), merged)
+    conflicts += (path + _CONFLICT for path in new.files if Path(path + _CONFLICT).exists())
     _report(console, new, old)
     for path in sorted(old.files.keys() - new.files.keys()):
         console.line(f"The template no longer has {path}, which you can remove.")
     if conflicts:
-        raise CommandError(f"resolve the conflicts that are marked in {', '.join(conflicts)}")
+        raise CommandError(
+            f"resolve the conflicts that are marked in {', '.join(conflicts)}; a file NAME"
+            f"{_CONFLICT} then replaces NAME"
+        )
     console.line(f"Updated {', '.join(merged)}; nothing was deployed." if merged else "Up to date.")
 
 

@@ -111,5 +111,10 @@ def test_update_merges_into_the_users_edits(tmp_path):
     code, said = run(project, "update")
     assert (code, "wiki has privileged" in said, "docker.sock" in said) == (0, True, False)
     assert ("wiki:2" in file.read_text(), "postgres:18.1" in file.read_text()) == (True, True)
-    publish(WIKI.replace("postgres:18", "postgres:19"))
+    (project / "files/start.sh").write_text("mine")
+    publish(WIKI.replace("echo", "printf"))
+    assert [run(project, "update")[0] for _ in range(2)] == [1, 1]
+    assert (project / "files/start.sh").read_text() == "mine"
+    (project / "files/start.sh.conflict").unlink()
+    publish(WIKI.replace("echo", "printf").replace("postgres:18", "postgres:19"))
     assert (run(project, "update")[0], "<<<<<<< yours" in file.read_text()) == (1, True)

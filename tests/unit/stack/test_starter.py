@@ -5,7 +5,7 @@ import json
 import pytest
 
 from proto.errors import InvalidError
-from stack.starter.folder import Folder
+from stack.starter.folder import Folder, list_exposed_ports
 from stack.starter.proposal import complete_ignore_file, propose_dockerfile
 
 
@@ -63,6 +63,21 @@ def test_nothing_is_guessed(files, message):
     """The error says what is needed."""
     with pytest.raises(InvalidError, match=message):
         propose_dockerfile(open_folder(files))
+
+
+@pytest.mark.parametrize(
+    ("dockerfile", "ports"),
+    [
+        ("FROM a\nENV A=1 PORT=8080\nEXPOSE ${PORT}\n", ["8080"]),
+        ("FROM a\r\nENV PORT 81\r\nEXPOSE $PORT/tcp ${OTHER:-82}\r\n", ["81", "82"]),
+        ("FROM a\nEXPOSE 1\nexpose 53/udp 8080\n", ["8080", "1"]),
+        ("FROM a AS build\nEXPOSE 3000\nFROM nginx\n", []),
+        ("FROM a AS base\nEXPOSE 3000\nFROM base\n", ["3000"]),
+    ],
+)
+def test_exposed_ports_are_those_of_the_image(dockerfile, ports):
+    """Variables count, and UDP and other stages do not."""
+    assert list_exposed_ports(dockerfile) == ports
 
 
 def test_ignore_file_keeps_its_lines():
