@@ -64,7 +64,7 @@ export function withQuery(path: string, query: Query = {}): string {
     if (typeof value === "object") params.set(name, JSON.stringify(value));
     else params.set(name, value === true ? "1" : String(value));
   }
-  return params.size ? `${path}?${params}` : path;
+  return params.size ? `${path}${path.includes("?") ? "&" : "?"}${params}` : path;
 }
 
 /** Returns a successful response, for streams and downloads. Throws `ApiError` otherwise. */
