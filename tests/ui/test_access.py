@@ -224,7 +224,7 @@ def test_tokens_and_bundles_work_until_they_are_revoked(site, admin, new_tab):
     alice.open("/profile")
     client = create_token(alice, {"Name": "ci", "Role": "view-only", "Collection": "/Shared/shop"})
     assert client("GET", "/access/v1/self").json()["Name"] == "alice"
-    expect(alice.row("on /Shared/shop")).to_contain_text("in 29 days")
+    expect(alice.row("on /Shared/shop")).to_contain_text("in 30 days")
     alice.act("Revoke ci")
     assert client("GET", "/access/v1/self").status == 401
 
