@@ -19,9 +19,9 @@ _IGNORED_LIMITS = "memory memswap cpushares cpusetcpus cpusetmems cpuperiod cpuq
 QUERY = frozenset(
     f"""t dockerfile remote q nocache cachefrom pull rm forcerm buildargs labels target platform
     shmsize ulimits extrahosts networkmode outputs version session buildid squash isolation builder
-    collection {_IGNORED_LIMITS}""".split()
+    collection accept ask {_IGNORED_LIMITS}""".split()
 )
-"""The parameters of `POST /build`."""
+"""The parameters of `POST /build`. A client may send its user's consent with every change."""
 HOST_QUERY = frozenset({"cgroupparent", "securityopt"})
 
 FRONTEND = frozenset(

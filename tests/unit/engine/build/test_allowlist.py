@@ -75,6 +75,7 @@ def test_what_is_not_listed_needs_host_access():
     """Unless it is empty."""
     query = {"t": ["a"], "cgroupparent": ["", "/x"], "securityopt": [""], "new": ["1"]}
     assert allowlist.of_query(query) == ["cgroupparent", "new"]
+    assert allowlist.of_query({"ask": ["1"], "accept": ["leave-data"]}) == []
     given = {"label:a": "b", "label": "c", "cgroup-parent": "/x", "target": "t"}
     assert allowlist.of_frontend(given, "oci", ["security.insecure"]) == [
         *("cgroup-parent", "label", "the output oci", "the entitlement security.insecure")
