@@ -4,7 +4,14 @@ import type { Consequence } from "@/api/wire";
 
 export interface Change {
   readonly accepted: readonly Consequence[];
+  readonly isForced: boolean;
   readonly warnings: Set<string>;
+  /** Whether the API has accepted a request that changes something. */
+  isMade: boolean;
+}
+
+export function createChange(accepted: readonly Consequence[], isForced: boolean): Change {
+  return { accepted, isForced, warnings: new Set(), isMade: false };
 }
 
 let current: Change | undefined;

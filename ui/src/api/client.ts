@@ -70,7 +70,12 @@ export function withQuery(path: string, query: Query = {}): string {
 /** Returns a successful response, for streams and downloads. Throws `ApiError` otherwise. */
 export async function request(method: string, path: string, options: Options = {}) {
   const { body, signal } = options;
-  const consent = method !== "GET" && { ask: true, accept: formatHarms(getChange()?.accepted) };
+  const change = method === "GET" ? undefined : getChange();
+  const consent = method !== "GET" && {
+    ask: true,
+    accept: formatHarms(change?.accepted),
+    force: change?.isForced,
+  };
   const query = { ...consent, ...options.query };
   const headers = new Headers();
   if (csrfToken()) headers.set("Swarm-CSRF-Token", csrfToken());
@@ -85,6 +90,7 @@ export async function request(method: string, path: string, options: Options = {
   }
   if (response.status === 401) rejections.value++;
   if (response.status >= 400) throw await readError(response);
+  if (change && !options.query?.dryRun) change.isMade = true;
   return response;
 }
 

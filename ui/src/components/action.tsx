@@ -2,7 +2,7 @@
 
 import type { ComponentChildren } from "preact";
 import { useEffect, useRef, useState } from "preact/hooks";
-import { formatHarms, runChange } from "@/api/change";
+import { createChange, formatHarms, runChange } from "@/api/change";
 import { ApiError } from "@/api/client";
 import type { Consequence } from "@/api/wire";
 import { nameFields } from "@/lib/command";
@@ -28,6 +28,8 @@ export interface Action<K extends string = never> {
   fields?: Record<K, FieldSpec>;
   /** The result of a dry run. It is shown before the button, which accepts its harms. */
   plan?: { Warnings?: readonly string[] | null; Consequences?: readonly Consequence[] };
+  /** Why the API takes it only with `force`. This is shown like a harm, which the button accepts. */
+  obstacle?: string | false;
   /** The objects that are removed, stopped or changed with it. */
   affects?: readonly string[];
   /** More content, below the fields. It may have fields of its own, which `set` their values. */
@@ -36,11 +38,12 @@ export interface Action<K extends string = never> {
   /** The flag with which the command accepts harm, if that is not `--accept`. */
   acceptFlag?: string;
   /**
-   * Sends the requests. A text that it returns is shown as a toast. An element replaces the form,
-   * for a result that is shown only once. So do the responses' warnings. An error keeps the form
-   * open. It may also open the action of a next step.
+   * Sends the requests, and may open the action of a next step. The dialog reports that the API
+   * has accepted them, with its warnings; an error keeps the form open. Return only what a response
+   * says: a text for a toast, or an element that replaces the form.
    */
-  run: (values: Record<K, string>) => Promise<ComponentChildren>;
+  // biome-ignore lint/suspicious/noConfusingVoidType: most dialogs return nothing
+  run: (values: Record<K, string>) => Promise<ComponentChildren | void>;
 }
 
 let opened = 0;
@@ -78,17 +81,19 @@ function ActionDialog<K extends string>({ action }: { action: Action<K> }) {
     event.preventDefault();
     if (state.isBusy) return;
     setState({ isBusy: true });
-    const [number, change] = [opened, { accepted: harms, warnings: new Set<string>() }];
+    const [number, change] = [opened, createChange(harms, Boolean(action.obstacle))];
     const isShown = () => isOpen.current && number === opened;
     // The API repeats an accepted harm as a warning.
     const listNew = () =>
       [...change.warnings].filter((text) => !foreseen.includes(text) && !isAmong(harms, text));
     try {
       const result = await runChange(change, () => action.run(values));
-      const [warnings, text] = [listNew(), typeof result === "string" ? result : ""];
-      if (isShown() && result && !text) setState({ result, warnings });
-      else if (isShown() && warnings.length)
-        setState({ result: <p>{text || "The change is made."}</p>, warnings });
+      const isLastStep = change.isMade && number === opened;
+      const warnings = listNew();
+      const text =
+        typeof result === "string" ? result : isLastStep ? `Accepted: ${action.title}` : "";
+      if (isShown() && result && result !== text) setState({ result, warnings });
+      else if (isShown() && warnings.length) setState({ result: <p>{text}</p>, warnings });
       else {
         if (text) toast(text);
         if (isShown()) closeDialog();
@@ -121,9 +126,9 @@ function ActionDialog<K extends string>({ action }: { action: Action<K> }) {
       </Dialog>
     );
   }
-  const acceptance = harms.length
-    ? ` ${action.acceptFlag ?? `--accept ${formatHarms(harms)}`}`
-    : "";
+  const objections = [action.obstacle, ...harms.map(({ Message }) => Message)].filter(Boolean);
+  const acceptFlag = action.obstacle ? "--force" : action.acceptFlag;
+  const acceptance = objections.length ? ` ${acceptFlag ?? `--accept ${formatHarms(harms)}`}` : "";
   return (
     <Dialog title={action.title} wide={action.wide}>
       <form onSubmit={submit}>
@@ -146,20 +151,18 @@ function ActionDialog<K extends string>({ action }: { action: Action<K> }) {
             <span class="caption">On the command line</span>
             <Command text={action.command(values) + acceptance} />
           </div>
-          {harms.length > 0 && (
-            <Failure key={harms.length} text={harms.map(({ Message }) => Message).join("\n")} />
-          )}
+          {objections.length > 0 && <Failure key={harms.length} text={objections.join("\n")} />}
           {state.error && <Failure text={state.error} />}
         </div>
         <footer>
           <Button onClick={closeDialog}>Cancel</Button>
           <Button
             submit
-            kind={action.danger || harms.length ? "danger" : "primary"}
+            kind={action.danger || objections.length ? "danger" : "primary"}
             busy={state.isBusy}
           >
             {typeof action.verb === "string" ? action.verb : action.verb(values)}
-            {harms.length > 0 && " anyway"}
+            {objections.length > 0 && " anyway"}
           </Button>
         </footer>
       </form>

@@ -30,7 +30,6 @@ export function silence(object: string, suggestions: readonly string[] = []): vo
       cli("alert silence", object || "OBJECT", flag("for", duration)),
     run: async ({ object, duration }) => {
       await post(SILENCES, { Object: object, Seconds: parseDuration(duration) });
-      return `Silenced ${object} for ${duration}.`;
     },
   });
 }
@@ -43,7 +42,6 @@ export function endSilence(object: string): void {
     command: () => cli("alert unsilence", object),
     run: async () => {
       await del(SILENCES, { query: { object } });
-      return `Ended the silence of ${object}.`;
     },
   });
 }
@@ -74,7 +72,7 @@ export function addChannel(collection: FieldSpec): void {
       const { SigningKey } = await post<CreatedChannel>(CHANNELS, spec, {
         query: { collection },
       });
-      if (!SigningKey) return `Added ${name}.`;
+      if (!SigningKey) return undefined;
       return (
         <>
           <Notice tone="warn">
@@ -95,7 +93,6 @@ export function testChannel({ ID, Name }: Channel): void {
     command: () => cli("alert channel test", Name),
     run: async () => {
       await post(CHANNELS + path`/${ID}/test`);
-      return `Sent a test message to ${Name}.`;
     },
   });
 }
@@ -109,7 +106,6 @@ export function removeChannel({ ID, Name }: Channel): void {
     command: () => cli("alert channel rm", Name),
     run: async () => {
       await del(CHANNELS + path`/${ID}`);
-      return `Removed ${Name}.`;
     },
   });
 }
@@ -124,7 +120,6 @@ export function setHeartbeat(): void {
     command: () => `${cli("alert heartbeat", "--url-stdin")} < FILE`,
     run: async ({ url }) => {
       await post(SETTINGS, { HeartbeatURL: url.trim() });
-      return "Set the heartbeat.";
     },
   });
 }
@@ -138,7 +133,6 @@ export function stopHeartbeat(): void {
     command: () => cli("alert heartbeat", "--disable"),
     run: async () => {
       await post(SETTINGS, { HeartbeatURL: "" });
-      return "Turned the heartbeat off.";
     },
   });
 }
@@ -158,7 +152,6 @@ export function allowTarget(): void {
     command: ({ target }) => cli("alert allow", target || "TARGET"),
     run: async ({ target }) => {
       await post(SETTINGS, { Allow: [target] });
-      return `Allowed ${target}.`;
     },
   });
 }
@@ -172,7 +165,6 @@ export function disallowTarget(target: string): void {
     command: () => cli("alert disallow", target),
     run: async () => {
       await post(SETTINGS, { Disallow: [target] });
-      return `Disallowed ${target}.`;
     },
   });
 }

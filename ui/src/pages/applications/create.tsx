@@ -228,7 +228,6 @@ export async function reviewApplication(
       await creation.send();
       form.clear();
       navigate(href`/stacks/${name}/deployments`);
-      return undefined;
     },
   });
 }

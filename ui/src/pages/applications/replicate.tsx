@@ -103,7 +103,6 @@ export async function replicate(
     run: async (values) => {
       if (!isReady(values)) return replicate(stack, values).then(() => undefined);
       for (const step of plan.Steps) await takeStep(step);
-      return "The volumes are replicated. Each is protected once its first copy has arrived.";
     },
   });
 }

@@ -25,7 +25,6 @@ export function backUp(volume: VolumeChoice): void {
     command: () => cli("volume backup", nodeFlag(volume), volume.Name),
     run: async () => {
       await post(`${VOLUMES}/backup`, { Name: volume.Name, Node: volume.NodeID });
-      return `Queued the backup of ${volume.Name}.`;
     },
   });
 }
@@ -132,7 +131,6 @@ export function restore(set: BackupSet, backup: Backup): void {
         Force,
         Node: node,
       });
-      return `Queued the restore of ${set.Name}.`;
     },
   });
 }
@@ -147,7 +145,6 @@ export function removeBackup(set: BackupSet, backup: Backup): void {
     command: () => cli("volume rm-backups", flag("id", shortId(backup.ID)), set.Name),
     run: async () => {
       await post(`${VOLUMES}/remove`, { Name: set.Name, BackupID: backup.ID });
-      return `Queued the deletion of backup ${shortId(backup.ID)}.`;
     },
   });
 }
@@ -164,7 +161,6 @@ export function cancelRestore(set: BackupSet): void {
     command: () => cli("volume restore --cancel", nodeFlag(set), set.Name),
     run: async () => {
       await post(`${VOLUMES}/cancel`, { Name: set.Name, Node: set.NodeID });
-      return `Cancelled the restore of ${set.Name}.`;
     },
   });
 }
@@ -185,7 +181,6 @@ export function findCancel(job: Job, set: BackupSet | undefined): (() => void) |
       command: () => command,
       run: async () => {
         await send();
-        return "Cancelled the job.";
       },
     });
   if (set && job.Kind === "restore")
@@ -265,7 +260,6 @@ export function takeOver(): void {
     command: () => cli("backup-target takeover"),
     run: async () => {
       await post(`${TARGET}/takeover`);
-      return "This cluster makes the backups from now on.";
     },
   });
 }

@@ -93,7 +93,6 @@ export function run(collection: FieldSpec): void {
           throw new Error(`${name} did not start, and was removed: ${messageOf(error)}`);
         },
       );
-      return `Started ${name} on ${nodeName(node)}.`;
     },
   });
 }
@@ -112,18 +111,17 @@ export function control(verb: "start" | "stop" | "restart", target: Target): voi
 
 export function remove(target: Target): void {
   const { node, id, name } = target;
-  const force = isUp(target.state);
   openAction({
     title: `Remove ${name}`,
     verb: "Remove",
     danger: true,
-    description: `${force ? "It is running, and will be killed. " : ""}Its volumes stay.`,
+    description: "Its volumes stay.",
+    obstacle: isUp(target.state) && "It is running, and will be killed.",
     affects: [`Container ${name} on ${nodeName(node)}, with its files and logs`],
-    command: () => containerCommand(force ? "rm --force" : "rm", target),
+    command: () => containerCommand("rm", target),
     run: async () => {
-      await del(path`/containers/${id}`, { query: { node, force } });
+      await del(path`/containers/${id}`, { query: { node } });
       leaveTo("/containers");
-      return `Removed ${name}.`;
     },
   });
 }

@@ -43,7 +43,6 @@ export function create(kind: FileKind, collection: FieldSpec): void {
     run: async ({ name, labels = "", collection, ...values }) => {
       const spec = { Name: name, Data: readContent(values), Labels: parsePairs(labels) };
       await post(`/${kind}s/create`, spec, { query: { collection } });
-      return `Created ${name}.`;
     },
   });
 }
@@ -63,7 +62,6 @@ export const update = reportFailure(async (kind: FileKind, shown: StoredFile) =>
       const spec = { ...file.Spec, Data: readContent(values, Data) };
       const query = { version: file.Version.Index };
       await post(path`/${kind}s/${file.ID}/update`, spec, { query });
-      return `Updated ${Name}.`;
     },
   });
 });
@@ -78,7 +76,6 @@ export function rollBack(kind: FileKind, file: StoredFile): void {
     command: () => cli(`${kind} rollback`, Name),
     run: async () => {
       await post(path`/${kind}s/${file.ID}/update`, {}, { query: { rollback: "previous" } });
-      return `Rolled back ${Name}.`;
     },
   });
 }
@@ -96,7 +93,6 @@ export const remove = reportFailure(async (kind: FileKind, shown: StoredFile) =>
     run: async () => {
       await del(path`/${kind}s/${file.ID}`);
       leaveTo(`/${kind}s`);
-      return `Removed ${Name}.`;
     },
   });
 });

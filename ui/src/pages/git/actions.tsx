@@ -26,7 +26,6 @@ export function follow(stack: string, source?: Source): void {
     run: async (values) => {
       await saveSource(stack, buildRequest(changedValues(before, values)));
       if (!source) navigate(href`/stacks/${stack}/deployments`);
-      return `${stack} follows ${values.git.trim()}.`;
     },
   });
 }
@@ -49,7 +48,6 @@ export function redeploy(source: Source): void {
     run: async ({ force }) => {
       await post(path`/stacks/v1/${stack}/redeploy`, undefined, { query: { force: !!force } });
       navigate(href`/stacks/${stack}/deployments`);
-      return undefined;
     },
   });
 }
@@ -69,7 +67,6 @@ export function unfollow(source: Source): void {
     command: () => cli("stack unfollow", source.Stack),
     run: async () => {
       await del(followPath(source.Stack));
-      return `${source.Stack} follows no repository now.`;
     },
   });
 }

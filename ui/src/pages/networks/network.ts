@@ -72,7 +72,6 @@ export function create(collection: FieldSpec): void {
         Labels: parsePairs(values.labels),
       };
       await post("/networks/create", spec, { query: { collection: values.collection } });
-      return `Created ${values.name}.`;
     },
   });
 }
@@ -91,7 +90,6 @@ export const remove = reportFailure(async (network: Network) => {
     run: async () => {
       await del(path`/networks/${network.Id}`);
       leaveTo("/networks");
-      return `Removed ${network.Name}.`;
     },
   });
 });

@@ -67,7 +67,6 @@ const reboot = reportFailure(async (node: string | undefined) => {
       if (!Nodes.length) throw new Error("There is no node to reboot.");
       const Accepted = Nodes.flatMap(({ Outages }) => Outages.map(({ Subject }) => Subject));
       await post(RUN, { Nodes: Nodes.map(({ ID }) => ID), Accepted: [...new Set(Accepted)] });
-      return "The reboot has begun. It goes on without this page.";
     },
   });
 });

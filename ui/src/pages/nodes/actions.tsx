@@ -158,7 +158,6 @@ export function editLabels({ ID, Spec }: ClusterNode): void {
         );
         return { Labels: { ...Object.fromEntries(kept), ...parsePairs(added(labels).join("\n")) } };
       });
-      return "Saved the labels.";
     },
   });
 }
@@ -181,21 +180,20 @@ function LeftVolumes({ id }: { id: string }) {
 
 export const remove = reportFailure(async (node: ClusterNode) => {
   const plan = await get<UpdateResult>(path`/nodes/v1/${node.ID}/removal`);
-  const force = node.Status.State !== "down";
   const name = nodeName(node.ID);
   openAction({
     title: `Remove ${name}`,
     verb: "Remove",
     danger: true,
-    description: `${force ? "This node is still up. " : ""}It has to join again to come back.`,
+    description: "It has to join again to come back.",
+    obstacle: node.Status.State !== "down" && "This node is still up.",
     affects: [`Node ${name}, and access to its volumes and containers`, ...tasksOn(node)],
     plan,
     preview: () => <LeftVolumes id={node.ID} />,
-    command: () => cli("node rm", force && "--force", nodeReference(node.ID)),
+    command: () => cli("node rm", nodeReference(node.ID)),
     run: async () => {
-      await del(path`/nodes/${node.ID}`, { query: { force } });
+      await del(path`/nodes/${node.ID}`);
       navigate("/ui/nodes");
-      return `Removed ${name}.`;
     },
   });
 });

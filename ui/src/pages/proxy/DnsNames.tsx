@@ -60,7 +60,6 @@ function edit({ DnsNames, Issuer }: ProxyInfo): void {
     command: (values) => formatDnsCommand(changedValues(before, values)),
     run: async (values) => {
       await post(PROXY, { Issuer: { Dns: buildDnsChange(changedValues(before, values)) } });
-      return "Saved the DNS settings.";
     },
   });
 }

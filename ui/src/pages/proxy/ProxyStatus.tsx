@@ -75,7 +75,6 @@ const downloadCa = reportFailure(async () => {
     run: async ({ domains }) => {
       const query = { domains: splitDomains(domains).join(",") };
       saveCa(await get<PrivateCA>(`${PROXY}/ca`, { query }));
-      return undefined;
     },
   });
 });

@@ -36,7 +36,6 @@ const assign = withCollectionField("service.create", ({ options = [] }) =>
       cli("domain assign", domain || "DOMAIN", collection || "COLLECTION"),
     run: async ({ domain, collection }) => {
       await post(DOMAINS, { Domain: domain, Collection: collection });
-      return `Assigned ${domain} to ${collection}.`;
     },
   }),
 );
@@ -50,7 +49,6 @@ function remove({ Domain: domain, Collection: collection }: Domain) {
     command: () => cli("domain rm", domain),
     run: async () => {
       await del(DOMAINS, { query: { domain } });
-      return `Removed ${domain}.`;
     },
   });
 }

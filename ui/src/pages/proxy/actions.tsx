@@ -50,7 +50,7 @@ export function ComposeLines(props: { service?: ServiceRow; add?: string; remove
   return service ? <StackNotice service={service} lines={lines} /> : null;
 }
 
-async function saveRoute(service: ServiceRow, values: Values, remove?: string): Promise<string> {
+async function saveRoute(service: ServiceRow, values: Values, remove?: string): Promise<void> {
   const add = checkRoute(values.address, values.port, values.options);
   const name = routeName(add);
   await update(service, (spec) => {
@@ -58,7 +58,6 @@ async function saveRoute(service: ServiceRow, values: Values, remove?: string): 
       throw new Error(`The route ${name} of ${service.Name} already exists. Edit it instead.`);
     return { ...spec, Labels: changeRoutes(spec.Labels, { add, remove }) };
   });
-  return `${name} leads to ${service.Name}.`;
 }
 
 export function addRoute(services: readonly ServiceRow[]): void {
@@ -112,7 +111,6 @@ export function removeRoute(service: ServiceRow, name: string): void {
         ...spec,
         Labels: changeRoutes(spec.Labels, { remove: name }),
       }));
-      return `Removed ${name}.`;
     },
   });
 }
@@ -126,7 +124,6 @@ export function renew(host: string): void {
     command: () => cli("certificate renew", host),
     run: async () => {
       await post(`${PROXY}/certificates/renew`, undefined, { query: { host } });
-      return `Renewing the certificate of ${host}.`;
     },
   });
 }

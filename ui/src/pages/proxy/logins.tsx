@@ -61,7 +61,6 @@ function addLogins(service: ServiceRow, route: Route): void {
         if (!present) throw new Error(`${service.Name} no longer has the route ${name}.`);
         return { ...spec, Labels: changeRoutes(spec.Labels, { add: `${present},auth=${secret}` }) };
       });
-      return `${name} requires a login.`;
     },
   });
 }
@@ -86,7 +85,6 @@ async function replaceLogins(service: ServiceRow, route: Route, name: string): P
       await post(path`/secrets/${file.ID}/update`, spec, {
         query: { version: file.Version.Index },
       });
-      return "Replaced the logins.";
     },
   });
 }

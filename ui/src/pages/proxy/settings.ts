@@ -70,7 +70,6 @@ export function configureProxy(proxy: ProxyInfo): void {
         NodeLabel: label?.trim(),
         AccessLog: ifGiven(log, Boolean),
       });
-      return proxy.Enabled ? "Saved the proxy's settings." : "Enabled the proxy.";
     },
   });
 }
@@ -85,7 +84,6 @@ export function disableProxy(addresses: readonly string[]): void {
     command: () => cli("proxy disable"),
     run: async () => {
       await del(PROXY);
-      return "Disabled the proxy.";
     },
   });
 }

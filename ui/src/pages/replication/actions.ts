@@ -57,7 +57,6 @@ export function create(collection: FieldSpec): void {
       const body = { Name: name, Driver: DRIVER, DriverOpts: dropEmpty(options) };
       await post("/volumes/create", body, { query: { collection } });
       navigate(href`/volumes/-/${name}`);
-      return undefined;
     },
   });
 }
@@ -71,7 +70,6 @@ export function update({ Name, Options }: ReplicatedVolume): void {
     command: (values) => cli("volume update", formatOptions(changedValues(before, values)), Name),
     run: async (values) => {
       await post(`${VOLUMES}/update`, { Name, Options: changedValues(before, values) });
-      return `Updated ${Name}.`;
     },
   });
 }
@@ -91,7 +89,6 @@ export function migrate({ Name, Copies }: ReplicatedVolume): void {
     command: ({ node }) => cli("volume migrate", Name, node ? nodeReference(node) : "NODE"),
     run: async ({ node }) => {
       await post(`${VOLUMES}/migrate`, { Name, Node: node });
-      return `Migrating ${Name}.`;
     },
   });
 }
@@ -108,7 +105,6 @@ export const promote = reportFailure(async ({ Name, Owner }: ReplicatedVolume) =
     command: () => cli("volume promote", flag("max-loss", `${plan.LossSeconds}s`), Name),
     run: async () => {
       await post(`${VOLUMES}/promote`, { Name, MaxLossSeconds: plan.LossSeconds });
-      return `Promoting a copy of ${Name}.`;
     },
   });
 });
@@ -153,7 +149,6 @@ export function restoreSnapshot({ Name }: ReplicatedVolume, snapshot: Snapshot):
     command: () => cli("volume snapshot restore", Name, snapshot.Name),
     run: async () => {
       await post(`${VOLUMES}/restore`, { Name, Snapshot: snapshot.Name });
-      return `Restoring ${Name}.`;
     },
   });
 }
@@ -167,7 +162,6 @@ export function removeSnapshot({ Name }: ReplicatedVolume, snapshot: Snapshot): 
     command: () => cli("volume snapshot rm", Name, snapshot.Name),
     run: async () => {
       await post(`${VOLUMES}/remove-snapshot`, { Name, Snapshot: snapshot.Name });
-      return `Removed ${snapshot.Name}.`;
     },
   });
 }

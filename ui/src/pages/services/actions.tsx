@@ -74,7 +74,6 @@ export function scale(service: ServiceRow): void {
     command: ({ replicas }) => cli("service scale", `${service.Name}=${replicas}`),
     run: async ({ replicas }) => {
       await update(service, (spec) => scaled(spec, Number(replicas)));
-      return `Scaling ${service.Name} to ${replicas}.`;
     },
   });
 }
@@ -88,7 +87,6 @@ export function restart(service: ServiceRow): void {
     command: () => cli("service restart", service.Name),
     run: async () => {
       await update(service, restarted);
-      return `Restarting ${service.Name}.`;
     },
   });
 }
@@ -103,7 +101,6 @@ export function stop(service: ServiceRow): void {
     command: () => cli("service stop", service.Name),
     run: async () => {
       await update(service, stopped);
-      return `Stopping ${service.Name}.`;
     },
   });
 }
@@ -117,7 +114,6 @@ export function start(service: ServiceRow): void {
     command: () => cli("service start", service.Name),
     run: async () => {
       await update(service, started);
-      return `Starting ${service.Name}.`;
     },
   });
 }
@@ -157,7 +153,6 @@ export function edit(service: ServiceRow, spec: ServiceSpec): void {
       ),
     run: async ({ image, env }) => {
       await update(service, (current) => edited(current, imageOf(image), envOf(env)));
-      return `Updating ${service.Name}.`;
     },
   });
 }
@@ -176,7 +171,6 @@ export function rollBack(service: ServiceRow, from: object, to: object, version?
     command: () => cli("service rollback", flag("to", version?.toString()), service.Name),
     run: async () => {
       await update(service, unchanged, { rollback: version ?? "previous" });
-      return `Rolling back ${service.Name}.`;
     },
   });
 }
@@ -195,7 +189,6 @@ export function steerUpdate(service: ServiceRow, order: keyof typeof ORDERS): vo
     command: () => cli("service update", `--${order}`, service.Name),
     run: async () => {
       await update(service, unchanged, { progress: order });
-      return undefined;
     },
   });
 }
@@ -212,7 +205,6 @@ export function remove(service: ServiceRow): void {
     run: async () => {
       await del(path`/services/${service.ID}`);
       navigate("/ui/services");
-      return `Removed ${service.Name}.`;
     },
   });
 }

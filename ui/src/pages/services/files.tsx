@@ -55,7 +55,6 @@ export const attachFile = reportFailure(async (service: ServiceRow, kind: FileKi
           ? { Secrets: [...Secrets, { SecretID: id, SecretName: name, File }] }
           : { Configs: [...Configs, { ConfigID: id, ConfigName: name, File }] },
       );
-      return `Updating ${service.Name}.`;
     },
   });
 });
@@ -74,7 +73,6 @@ export function detachFile(service: ServiceRow, kind: FileKind, name: string): v
           ? { Secrets: Secrets?.filter(({ SecretName }) => SecretName !== name) }
           : { Configs: Configs?.filter(({ ConfigName }) => ConfigName !== name) },
       );
-      return `Updating ${service.Name}.`;
     },
   });
 }

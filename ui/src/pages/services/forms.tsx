@@ -58,7 +58,6 @@ export function editLimits(service: ServiceRow, spec: ServiceSpec): void {
       ),
     run: async (values) => {
       await update(service, (current) => changeLimits(current, changedValues(before, values)));
-      return `Updating ${service.Name}.`;
     },
   });
 }
@@ -101,7 +100,6 @@ export function editPorts(service: ServiceRow, spec: ServiceSpec): void {
     },
     run: async ({ ports }) => {
       await update(service, (current) => changePorts(current, comparePorts(before, ports)));
-      return `Updating ${service.Name}.`;
     },
   });
 }

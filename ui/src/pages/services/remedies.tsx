@@ -25,7 +25,6 @@ export function runAgain(service: ServiceRow, isAwaited = false): void {
     command: () => cli("service update --force", service.Name),
     run: async () => {
       await update(service, restarted);
-      return `Running ${service.Name}.`;
     },
   });
 }
@@ -39,7 +38,6 @@ function skipMigration(service: ServiceRow, migration: string | undefined): void
     command: () => cli("service update --resume", service.Name),
     run: async () => {
       await update(service, (spec) => spec, { progress: "resume" });
-      return undefined;
     },
   });
 }
@@ -63,7 +61,6 @@ function recover(remedy: Remedy, verb: string, description: string, send: () => 
     command: () => remedy.Command ?? "",
     run: async () => {
       await send();
-      return `The tasks that use ${remedy.Name} start as soon as it is there.`;
     },
   });
 }

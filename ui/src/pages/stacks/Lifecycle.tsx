@@ -11,23 +11,17 @@ import { LostVolumes, update } from "../services/actions";
 import { restarted, started, stopped } from "../services/specs";
 
 const ORDERS = {
-  Restart: [RotateCw, restarted, "Restarting", "Their tasks are replaced in rolling updates."],
+  Restart: [RotateCw, restarted, "Their tasks are replaced in rolling updates."],
   Stop: [
     Square,
     stopped,
-    "Stopping",
     "Their tasks stop. Settings and volumes stay, and jobs keep their schedules.",
   ],
-  Start: [
-    Play,
-    started,
-    "Starting",
-    "They get as many tasks as they had before they were stopped.",
-  ],
+  Start: [Play, started, "They get as many tasks as they had before they were stopped."],
 } as const;
 
 function steer(stack: string, verb: keyof typeof ORDERS, services: readonly ServiceRow[]): void {
-  const [, change, progress, description] = ORDERS[verb];
+  const [, change, description] = ORDERS[verb];
   const names = services.map(({ Name }) => Name).sort();
   openAction({
     title: `${verb} the services of ${stack}`,
@@ -39,7 +33,6 @@ function steer(stack: string, verb: keyof typeof ORDERS, services: readonly Serv
     command: () => cli(`service ${verb.toLowerCase()}`, names),
     run: async () => {
       for (const service of services) await update(service, change);
-      return `${progress} ${stack}.`;
     },
   });
 }

@@ -30,7 +30,6 @@ export const rollBack = reportFailure(async (stack: string, revision?: number) =
     command: () => cli("stack rollback", stack, plan.Restores),
     run: async () => {
       await send({ revision: plan.Restores });
-      return `Rolling back ${stack}.`;
     },
   });
 });
@@ -70,7 +69,6 @@ export const remove = reportFailure(async (stack: string, source?: Source) => {
       }
       if (failures.length) throw new Error(failures.join("\n"));
       navigate("/ui/");
-      return `Removed ${stack}.`;
     },
   });
 });

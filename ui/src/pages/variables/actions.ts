@@ -2,7 +2,6 @@ import type { Variable } from "@/api/wire";
 import { openAction } from "@/components/action";
 import type { FieldSpec } from "@/components/Field";
 import { cli } from "@/lib/command";
-import { plural } from "@/lib/format";
 import { parsePairs } from "@/lib/pairs";
 import { formatSetCommands } from "./commands";
 import { generateSecret, parseVariables, type Scope, savePasted, saveVariables } from "./variables";
@@ -35,7 +34,6 @@ export function setVariables(scope: Scope): void {
     run: async ({ text }) => {
       const variables = await parseVariables(scope, text);
       await savePasted(scope, variables);
-      return `Saved ${plural(variables.length, "variable")}.`;
     },
   });
 }
@@ -60,7 +58,6 @@ export function addSecret(scope: Scope, taken: readonly Variable[]): void {
       if (taken.some((variable) => variable.Name === Name))
         throw new Error(`The stack has the variable ${Name} already. Edit it under Variables.`);
       await saveVariables(scope, [{ Name, Value: value || generateSecret(), Secret: true }]);
-      return `Saved ${Name}.`;
     },
   });
 }
@@ -75,7 +72,6 @@ export function editVariable(scope: Scope, variable: Variable): void {
     command: ({ value }) => formatSetCommands(scope, [{ ...variable, Value: value }]).join(),
     run: async ({ value }) => {
       await saveVariables(scope, [{ Name, Value: value, Secret }]);
-      return `Saved ${Name}.`;
     },
   });
 }
@@ -90,7 +86,6 @@ export function removeVariable(scope: Scope, { Name, Secret }: Variable, isUsed:
     command: () => cli("stack env rm", scope.previews && "--previews", scope.stack, Name),
     run: async () => {
       await saveVariables(scope, [], [Name]);
-      return `Removed ${Name}.`;
     },
   });
 }

@@ -50,7 +50,6 @@ export function purgeTrashed({ ID, Name, Nodes }: TrashedVolume): void {
     command: () => cli("volume trash purge", ID),
     run: async () => {
       await post(`${TRASH}/purge`, { Volumes: [ID] });
-      return `Deleted ${Name}.`;
     },
   });
 }

@@ -50,7 +50,6 @@ export function create(collection: FieldSpec): void {
         { Name: name, Labels: parsePairs(labels) },
         { query: { node, collection } },
       );
-      return `Created ${name} on ${nodeName(node)}.`;
     },
   });
 }

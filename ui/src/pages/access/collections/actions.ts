@@ -62,7 +62,6 @@ export function create(): void {
         Quota: quotaChange(limits(values)),
       };
       await post(`${ACCESS}/collections`, body);
-      return `Created ${values.path}.`;
     },
   });
 }
@@ -89,7 +88,6 @@ export function edit({ Path, Description, Quota }: Collection): void {
         Description: changed.description,
         Quota: quotaChange(changed),
       });
-      return `Updated ${Path}.`;
     },
   });
 }
@@ -103,7 +101,6 @@ export function makeDefault({ Path }: Collection): void {
     run: async () => {
       await post(`${ACCESS}/self/update`, { DefaultCollection: Path });
       await loadAccount();
-      return `${Path} is your default collection.`;
     },
   });
 }
@@ -121,7 +118,6 @@ export const remove = reportFailure(async ({ Path }: Collection) => {
     run: async () => {
       await del(ACCESS + path`/collections/${Path}`);
       leaveTo("/collections");
-      return `Removed ${Path}.`;
     },
   });
 });

@@ -89,7 +89,6 @@ export function revokeToken({ ID, Name, Account, IsSession }: Token): void {
     command: () => cli("token rm", ID),
     run: async () => {
       await del(path`/tokens/v1/${ID}`);
-      return IsSession ? "Ended the session." : `Revoked ${Name}.`;
     },
   });
 }
@@ -130,7 +129,6 @@ export function revokeCertificate({ ID, Name }: Client): void {
     command: () => cli("client revoke", ID),
     run: async () => {
       await del(path`/clients/v1/${ID}`);
-      return `Revoked ${Name}.`;
     },
   });
 }

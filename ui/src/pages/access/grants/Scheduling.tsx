@@ -39,7 +39,6 @@ function edit(settings: AccessSettings): void {
         ScheduleOnShared: Boolean(shared),
         ScheduleOnManagers: Boolean(managers),
       });
-      return "Saved the settings.";
     },
   });
 }

@@ -60,7 +60,6 @@ export const create = reportFailure(async (preset: Preset) => {
       ),
     run: async ({ subject, role, collection }) => {
       await post(`${ACCESS}/grants`, { Subject: subject, Role: role, Collection: collection });
-      return `Gave ${subject} the role ${role} on ${collection}.`;
     },
   });
 });
@@ -84,7 +83,6 @@ export const remove = reportFailure(async (grant: Grant) => {
     command: () => cli("grant rm", grant.ID),
     run: async () => {
       await del(ACCESS + path`/grants/${grant.ID}`);
-      return "Removed the grant.";
     },
   });
 });

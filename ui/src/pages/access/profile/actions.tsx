@@ -38,7 +38,6 @@ export function changePassword(): void {
     run: async ({ old, password, again }) => {
       if (password !== again) throw new Error("The two new passwords differ.");
       await post("/signin/v1/password", { Password: old, NewPassword: password });
-      return "Changed your password.";
     },
   });
 }
@@ -73,7 +72,6 @@ function confirmTotp(key: TotpKey): void {
     command: ({ code }) => cli("totp confirm", code || "CODE"),
     run: async ({ code }) => {
       await post("/signin/v1/totp/confirm", { Code: code });
-      return "Enabled the second factor.";
     },
   });
 }
@@ -88,7 +86,6 @@ export function disableTotp(): void {
     command: () => cli("totp disable", flag("totp", "CODE")),
     run: async ({ password, code }) => {
       await post("/signin/v1/totp/disable", { Password: password, Code: code });
-      return "Turned off the second factor.";
     },
   });
 }

@@ -51,7 +51,6 @@ export const create = reportFailure(async () => {
         Description: description,
         Actions: chosen.value,
       });
-      return `Created ${name}.`;
     },
   });
 });
@@ -78,7 +77,6 @@ export const edit = reportFailure(async (role: Role) => {
       const { description, added, removed } = change(values);
       const body = { Description: description, Actions: added, RemoveActions: removed };
       await post(ACCESS + path`/roles/${role.ID}/update`, body);
-      return `Updated ${role.Name}.`;
     },
   });
 });
@@ -94,7 +92,6 @@ export const remove = reportFailure(async (role: Role) => {
     run: async () => {
       await del(ACCESS + path`/roles/${role.ID}`);
       leaveTo("/roles");
-      return `Removed ${role.Name}.`;
     },
   });
 });

@@ -49,7 +49,6 @@ export function create(noun: "org" | "team", organizations: readonly string[] = 
     run: async ({ name, description, members }) => {
       const body = { Name: name, Description: description, AddMembers: lines(members) };
       await post(`${ACCESS}/${noun}s`, body);
-      return `Created ${name}.`;
     },
   });
 }
@@ -80,7 +79,6 @@ export function edit(group: Group): void {
         AddExternalGroups: added,
         RemoveExternalGroups: removed,
       });
-      return `Updated ${group.Name}.`;
     },
   });
 }
@@ -94,7 +92,6 @@ export function addMember(group: Group, accounts: readonly string[]): void {
     command: ({ name }) => cli(`${nounOf(group)} add`, group.Name, name || "USER"),
     run: async ({ name }) => {
       await post(`${addressOf(group)}/update`, { AddMembers: [name] });
-      return `Added ${name} to ${group.Name}.`;
     },
   });
 }
@@ -117,7 +114,6 @@ export const removeMember = reportFailure(async (group: Group, name: string, all
     command: () => cli(`${nounOf(group)} remove`, group.Name, name),
     run: async () => {
       await post(`${addressOf(group)}/update`, { RemoveMembers: [name] });
-      return `Removed ${name} from ${group.Name}.`;
     },
   });
 });
@@ -139,7 +135,6 @@ export const remove = reportFailure(async (group: Group) => {
     run: async () => {
       await del(addressOf(group));
       leaveTo("/teams");
-      return `Removed ${Name}.`;
     },
   });
 });

@@ -56,7 +56,6 @@ export function createUser(): void {
         Description: description,
         IsAdmin: Boolean(admin),
       });
-      return `Created ${name}.`;
     },
   });
 }
@@ -71,7 +70,6 @@ export function createServiceAccount(): void {
       cli("service-account create", flag("description", description), name || "NAME"),
     run: async ({ name, description }) => {
       await post(`${ACCESS}/service-accounts`, { Name: name, Description: description });
-      return `Created ${name}.`;
     },
   });
 }
@@ -112,7 +110,6 @@ export function edit(account: AccountRow, collections: readonly string[]): void 
         DefaultCollection: collection,
         IsAdmin: ifGiven(admin, Boolean),
       });
-      return `Updated ${account.Name}.`;
     },
   });
 }
@@ -126,7 +123,6 @@ export function setPassword(account: AccountRow): void {
     command: () => cli("user update", "--password-stdin", account.Name),
     run: async ({ password }) => {
       await post(`${addressOf(account)}/update`, { Password: password });
-      return `Set the password of ${account.Name}.`;
     },
   });
 }
@@ -140,7 +136,6 @@ export function resetTotp({ ID, Name }: AccountRow): void {
     command: () => cli("totp reset", Name),
     run: async () => {
       await del(path`/signin/v1/totp/${ID}`);
-      return `Reset the second factor of ${Name}.`;
     },
   });
 }
@@ -160,7 +155,6 @@ export function toggleDisabled(account: AccountRow): void {
     command: () => cli(`${nounOf(account)} update`, toggle("disabled", checked(!IsDisabled)), Name),
     run: async () => {
       await post(`${addressOf(account)}/update`, { IsDisabled: !IsDisabled });
-      return `${verb}d ${Name}.`;
     },
   });
 }
@@ -186,7 +180,6 @@ export const remove = reportFailure(async (account: AccountRow) => {
     run: async () => {
       await del(addressOf(account));
       leaveTo("/users");
-      return `Removed ${Name}.`;
     },
   });
 });

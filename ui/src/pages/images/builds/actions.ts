@@ -36,7 +36,6 @@ export const publish = reportFailure(async () => {
       ),
     run: async (query) => {
       await post("/imagestore/v1/publish", undefined, { query });
-      return `Published ${query.name}.`;
     },
   });
 });
@@ -51,7 +50,6 @@ export function unpublish(name: string, image: StoredImage): void {
     command: () => cli("image rm", "--cluster", name),
     run: async () => {
       await del(path`/imagestore/v1/names/${name}`);
-      return `Removed ${name}.`;
     },
   });
 }

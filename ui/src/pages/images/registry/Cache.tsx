@@ -59,7 +59,6 @@ function enable({ Enabled }: State): void {
         ExpirySeconds: ifGiven(expiry || undefined, parseDuration),
         MaxSize: ifGiven(size || undefined, parseSize),
       });
-      return "The pull-through cache is enabled.";
     },
   });
 }
@@ -76,7 +75,6 @@ function disable({ Images }: State): void {
     command: () => cli("registry cache disable"),
     run: async () => {
       await del(CACHE);
-      return "The pull-through cache is disabled.";
     },
   });
 }
@@ -91,7 +89,6 @@ function remove(image: CachedImage): void {
     command: () => cli("registry cache rm", exactName(image)),
     run: async () => {
       await del(CACHE + path`/images/${exactName(image)}`);
-      return "Removed the cached image.";
     },
   });
 }

@@ -25,7 +25,6 @@ function allow(): void {
     command: ({ url }) => cli("repo webhook allow", url || "URL"),
     run: async ({ url }) => {
       await post(TARGETS, { Add: [url] });
-      return `Allowed ${url}.`;
     },
   });
 }
@@ -39,7 +38,6 @@ function disallow(url: string): void {
     command: () => cli("repo webhook disallow", url),
     run: async () => {
       await post(TARGETS, { Remove: [url] });
-      return `Disallowed ${url}.`;
     },
   });
 }

@@ -39,7 +39,6 @@ function add(name: string): void {
       cli("repo webhook add", Boolean(secret) && "--secret-stdin", name, url || "URL"),
     run: async ({ url, secret }) => {
       await post(`${addressOf(name)}/webhooks`, { URL: url, Secret: secret });
-      return "Added the webhook.";
     },
   });
 }
@@ -53,7 +52,6 @@ function remove(name: string, { ID, URL }: Webhook): void {
     command: () => cli("repo webhook rm", name, ID),
     run: async () => {
       await del(addressOf(name) + path`/webhooks/${ID}`);
-      return "Removed the webhook.";
     },
   });
 }

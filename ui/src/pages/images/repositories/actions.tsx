@@ -102,7 +102,6 @@ export const edit = reportFailure(async (repository: Repository) => {
     command: (values) => cli("repo update", flagsOf(changedValues(before, values)), Name),
     run: async (values) => {
       await post(`${addressOf(Name)}/update`, bodyOf(changedValues(before, values)));
-      return `Updated ${Name}.`;
     },
   });
 });
@@ -110,13 +109,13 @@ export const edit = reportFailure(async (repository: Repository) => {
 export const remove = reportFailure(async (repository: Repository) => {
   const { Name } = repository;
   const tags = await get<Tag[]>(`${addressOf(Name)}/tags`);
-  const force = tags.length > 0;
   const images = tags.filter(({ Tag }) => !isAttachment(Tag));
   openAction({
     title: `Remove ${Name}`,
     verb: "Remove",
     danger: true,
-    description: "Services keep running, but its images can no longer be pulled.",
+    obstacle:
+      tags.length > 0 && "It has images. Services keep running, but cannot pull them again.",
     affects: [
       `The repository ${Name}, with its webhooks and signatures`,
       ...images.map(
@@ -124,11 +123,10 @@ export const remove = reportFailure(async (repository: Repository) => {
           shortName(referenceOf(repository, tag)) + (tag.IsDeployed ? ", which is deployed" : ""),
       ),
     ],
-    command: () => cli("repo rm", force && "--force", Name),
+    command: () => cli("repo rm", Name),
     run: async () => {
-      await del(addressOf(Name), { query: { force } });
+      await del(addressOf(Name));
       leaveTo("/repositories");
-      return `Removed ${Name}.`;
     },
   });
 });
@@ -150,7 +148,6 @@ export const removeTag = reportFailure(async (repository: Repository, tag: Tag, 
     run: async () => {
       // The server has checked the name, whose slashes belong to this path.
       await del(`/v2/${repository.Name}${path`/manifests/${tag.Tag || tag.Digest}`}`);
-      return `Deleted ${shortName(name)}.`;
     },
   });
 });

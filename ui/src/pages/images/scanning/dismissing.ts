@@ -63,7 +63,6 @@ export function undismiss(dismissal: Dismissal): void {
     command: () => cli("vuln undismiss", ID),
     run: async () => {
       await del(SCANS + path`/dismissals/${ID}`);
-      return `${Vulnerability} counts again.`;
     },
   });
 }

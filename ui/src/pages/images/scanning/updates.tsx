@@ -104,7 +104,6 @@ export function schedule({ IntervalSeconds, URLs }: DatabaseStatus): void {
         IntervalSeconds: values.every ? Math.ceil(parseDuration(values.every)) : 0,
         URLs: ifGiven(changedValues(before, values).urls, lines),
       });
-      return "Saved the schedule.";
     },
   });
 }

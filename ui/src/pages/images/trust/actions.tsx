@@ -36,7 +36,6 @@ function warnField(policy?: Policy): FieldSpec {
 
 async function save(collection: string, spec: object) {
   await post(POLICIES, spec, { query: { collection } });
-  return `Set the policy of ${collection}.`;
 }
 
 export const requireSignature = reportFailure(async (policy?: Policy) => {
@@ -113,7 +112,6 @@ export function remove(policy: Policy): void {
     command: () => cli("trust rm", flag("kind", Kind), Collection),
     run: async () => {
       await del(POLICIES, { query: { collection: Collection, kind: Kind } });
-      return "Removed the policy.";
     },
   });
 }
