@@ -46,11 +46,13 @@ ROUTES = (
     Route(
         *("GET", TEMPLATES_PATH, call_late(engine.ui.templates.list_templates)),
         *("stack.deploy", listed("stack")),
+        consistency=Consistency.FRESH,
         doc=Doc("List the templates of the cluster's catalog.", response=list[WireTemplate]),
     ),
     Route(
         *("GET", f"{TEMPLATES_PATH}/project", call_late(engine.ui.templates.translate)),
         *("stack.deploy", listed("stack")),
+        consistency=Consistency.FRESH,
         doc=Doc(
             "Translate a template into the files of a project; it changes nothing.",
             query={"name": "The template.", "host": "The application's host name."},
