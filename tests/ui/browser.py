@@ -127,33 +127,45 @@ class Tab:
             else:
                 field.fill(value)
 
+    def await_plan(self):
+        """Wait for the open dialog's dry run, and tell whether the dialog shows a harm."""
+        expect(self.dialog.locator("form")).to_have_attribute("aria-busy", "false")
+        return "anyway" in self.dialog.locator("button[type=submit]").inner_text()
+
     def submit(self):
         """Confirm the open dialog and wait until it has closed. Return its CLI command.
 
-        A result with warnings is dismissed, and `warnings` has their text.
+        A result with warnings is dismissed, and `warnings` has their text and the plan's.
         """
+        if self.await_plan():
+            return self.accept()
+        planned = self.dialog.locator(".notice.warn").all_inner_texts()
         command = self.dialog.locator(".command code").last.inner_text()
         self.dialog.locator("button[type=submit]").click()
         self.page.locator("dialog:not(:has([role=alert], .outcome))").wait_for(state="detached")
-        self.warnings = "".join(self.dialog.locator(".outcome .notice.warn").all_inner_texts())
-        if self.warnings:
+        reported = self.dialog.locator(".outcome .notice.warn").all_inner_texts()
+        self.warnings = "".join([*planned, *reported])
+        if reported:
             self.dialog.get_by_role("button", name="Done").click()
             self.dialog.wait_for(state="detached")
         assert self.dialog.get_by_role("alert").all_inner_texts() == []
         return command
 
     def refusal(self):
-        """Confirm the open dialog, and return the error or question with which it stays open."""
-        self.dialog.locator("button[type=submit]").click()
+        """Return the harm that the open dialog shows, or else why it stays open when confirmed."""
+        if not self.await_plan():
+            self.dialog.locator("button[type=submit]").click()
         return self.dialog.get_by_role("alert").inner_text()
 
     def accept(self):
         """Confirm a dialog that shows a harm. Return its CLI command."""
         expect(self.dialog.locator("button[type=submit]")).to_contain_text("anyway")
         command = self.dialog.locator(".command code").last.inner_text()
+        self.warnings = "".join(self.dialog.locator(".notice.warn").all_inner_texts())
         self.dialog.locator("button[type=submit]").click()
         self.page.locator("dialog form").wait_for(state="detached")
         if self.dialog.count():
+            self.warnings += "".join(self.dialog.locator(".notice.warn").all_inner_texts())
             self.dialog.get_by_role("button", name="Done").click()
         return command
 

@@ -180,8 +180,10 @@ def test_a_member_drains_a_worker_and_reads_what_its_removal_costs(site, new_tab
     member = add_member(site, new_tab, "max")
     member.go("Nodes")
     member.link("w1").click()
-    member.act("Drain")
-    assert "service db stop, and wait for the node with their local volumes" in member.warnings
+    member.button("Drain").click()
+    expect(member.dialog).to_contain_text("service db stop, and wait for the node with their local")
+    assert site.get("/nodes/w1")["Spec"]["Availability"] == "active"
+    member.submit()
     member.button("Remove").click()
     expect(member.dialog).to_contain_text("Tasks of service db")
     expect(member.dialog).to_contain_text("Volume rows of db")

@@ -126,7 +126,7 @@ def test_a_user_manages_a_repository(site, registry, new_tab):
     site.swarm("repo", "update", "--immutable-tags", "none", "acme/site")
     alice.button("Remove").click()
     expect(alice.dialog).to_contain_text("acme/site:v1")
-    assert alice.submit() == "swarm repo rm --force acme/site"
+    assert alice.submit() == "swarm repo rm acme/site --force"
     alice.wait_for("Repositories")
     expect(stranger.main.get_by_role("alert")).to_be_visible()
 

@@ -68,7 +68,7 @@ def test_volume_and_container_on_a_worker(site, admin):
     for verb in ("Stop", "Start", "Restart"):
         assert admin.act(verb) == f"swarm container {verb.lower()} --node w1 box"
         assert site.get("/containers/box/json", "w1")["State"]["Running"] is (verb != "Stop")
-    assert admin.act("Remove") == "swarm container rm --force --node w1 box"
+    assert admin.act("Remove") == "swarm container rm --node w1 box --force"
     expect(admin.main).to_contain_text("No standalone containers")
 
     admin.go("Volumes")
@@ -132,5 +132,5 @@ def test_node_is_labelled_drained_promoted_and_removed(site, admin):
     admin.go("Health")
     expect(admin.main.locator(".tile").first).to_contain_text("1 / 1")
     admin.link("w1").click()
-    assert admin.act("Remove") == "swarm node rm --force w1"
+    assert admin.act("Remove") == "swarm node rm w1 --force"
     expect(admin.main.locator("tbody tr")).to_have_count(1)

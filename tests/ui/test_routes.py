@@ -55,7 +55,6 @@ def test_a_service_gets_an_address_in_forms(site, admin):
         assert admin.submit() == "swarm proxy ca --domain example.com"
     admin.button("Edit old.example.com").click()
     admin.fill({"Host name": "old.test", "Options": ""})
-    admin.dialog.get_by_role("button", name="Save").click()
     expect(admin.dialog).to_contain_text("old.example.com no longer checks the client's address")
     admin.dialog.get_by_role("button", name="Save anyway").click()
     admin.dialog.wait_for(state="detached")

@@ -288,15 +288,18 @@ def test_a_terminal_without_websockets_blames_the_connection(site, admin):
 
 
 def test_a_harmful_change_is_explained_and_then_accepted(site, admin):
-    """The first press changes nothing."""
+    """The dry run needs no press, and changes nothing."""
     mount = "source=rows,target=/var/lib/postgresql/data"
     start_service(site, admin, "rows", "--mount", mount)
     admin.button("Scale").click()
     admin.fill({"Replicas": "2"})
     dialog = admin.page.get_by_role("dialog")
-    dialog.get_by_role("button", name="Scale", exact=True).click()
     expect(dialog).to_contain_text("would all write to the database in rows")
     assert site.get("/services/rows")["Spec"]["Mode"]["Replicated"]["Replicas"] == 1
+    admin.fill({"Replicas": "0"})
+    assert not admin.await_plan()
+    assert site.get("/services/rows")["Spec"]["Mode"]["Replicated"]["Replicas"] == 1
+    admin.fill({"Replicas": "2"})
     dialog.get_by_role("button", name="Scale anyway").click()
     expect(admin.main.locator(".page-header")).to_contain_text("2 of 2 running")
     admin.act("Remove")

@@ -97,7 +97,7 @@ async def inspect(request: web.Request) -> web.StreamResponse:
     return json_response(node_to_json(shown, control.cluster.get()))
 
 
-async def update(request: web.Request) -> web.StreamResponse:
+async def update(request: web.Request, *, is_dry_run: bool = False) -> web.StreamResponse:
     """Change a node's spec."""
     control = backend_of(request).control()
     version = version_of(request, "node")
@@ -106,7 +106,9 @@ async def update(request: web.Request) -> web.StreamResponse:
     warnings: list[str] = []
     try:
         consent = read_node_consent(request.query, is_forced=flag(request, "force"))
-        warnings = await control.nodes.update(reference, version, spec, consent)
+        warnings = await control.nodes.update(
+            reference, version, spec, consent, is_dry_run=is_dry_run
+        )
     except SequenceConflictError as error:
         if not attempt_of(request).is_repeat:
             raise
@@ -175,6 +177,19 @@ ROUTES = (
         body=Body(_spec_in),
         audit_details=_audit_details,
         audited_query=("force",),
+    ),
+    Route(
+        *("POST", "/nodes/v1/{id}/plan", partial(update, is_dry_run=True)),
+        *("node.update", NODE),
+        place=Place.LEADER,
+        retry=Kind.REPEATABLE,
+        body=Body(_spec_in),
+        is_audited=False,
+        doc=Doc(
+            "Answer as `POST /nodes/{id}/update` would; change nothing.",
+            request=dict[str, Any],
+            response=UpdateResult,
+        ),
     ),
     Route(
         "GET",

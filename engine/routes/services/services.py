@@ -52,6 +52,7 @@ from engine.images.trust.hooks import has_policies, with_review
 from engine.listing.filters import SERVICE_FILTERS, parse_filters, select_services
 from engine.listing.lists import WRITTEN, list_response
 from engine.routes.services.volume_refresh import check_image_volumes, refresh_volumes
+from engine.schema.responses import UpdateResult
 from gotext.timestamps import rfc3339
 from manager.access.places import collection_of_service
 from manager.access.values import restore_values, show_service, show_spec
@@ -187,7 +188,7 @@ async def create(request: web.Request) -> web.StreamResponse:
     return json_response({"ID": result.id, "Warnings": result.warnings or None}, 201)
 
 
-async def update(request: web.Request) -> web.StreamResponse:
+async def update(request: web.Request, *, is_dry_run: bool = False) -> web.StreamResponse:
     """Change a service's spec, or restore the previous one with `rollback=previous`.
 
     With the number of a kept version, `rollback` brings that one back, and with `progress` a user
@@ -199,17 +200,21 @@ async def update(request: web.Request) -> web.StreamResponse:
     if rollback := request.query.get("rollback"):
         change = Rollback(reference, version, _parse_rollback(rollback))
     elif "progress" in request.query:
+        if is_dry_run:
+            raise InvalidError("the parameter progress has no dry run")
         await services.order(reference, version, _order_of(request.query["progress"]))
         return json_response({"Warnings": None})
     else:
         spec, auth = await _spec_of(request), _new_registry_auth(request)
         request_id = attempt_of(request).object_id
         change = Update(reference, version, spec, auth, attempt_of(request).is_repeat, request_id)
-    result = await _submit(request, change)
+    result = await _submit(request, change, is_dry_run=is_dry_run)
     return json_response({"Warnings": result.warnings or None})
 
 
-async def _submit(request: web.Request, change: Submission) -> ServiceResult:
+async def _submit(
+    request: web.Request, change: Submission, *, is_dry_run: bool = False
+) -> ServiceResult:
     """Make a change, with the I/O that a transaction cannot do: asking nodes and registries."""
     backend = backend_of(request)
     services, changed = backend.control().services, []
@@ -240,7 +245,13 @@ async def _submit(request: web.Request, change: Submission) -> ServiceResult:
         facts = backend.facts()
         return {} if facts.listeners is None else {facts.node_id: facts.listeners()}
 
-    submit = partial(services.submit, change, read_listeners=read_listeners, consent=consent)
+    submit = partial(
+        services.submit,
+        change,
+        read_listeners=read_listeners,
+        consent=consent,
+        is_dry_run=is_dry_run,
+    )
     result, _ = await with_review(request, submit)  # The result has the review's warnings too.
     specs = [] if isinstance(change, Rollback) else [change.spec]
     warnings = [*notes, *result.warnings, *await check_image_volumes(request, specs, changed)]
@@ -380,6 +391,20 @@ ROUTES = (
         is_once=lambda query: bool(query.get("rollback") or query.get("progress")),
         body=Body(_spec_in),
         audited_query=("rollback", "progress", "accept"),
+    ),
+    # A path of its own, since a leader of 0.4 would ignore a parameter and make the change.
+    Route(
+        *("POST", "/services/v1/{id}/plan", partial(update, is_dry_run=True)),
+        *("service.update", SERVICE),
+        place=Place.LEADER,
+        retry=Kind.REPEATABLE,
+        body=Body(_spec_in),
+        is_audited=False,
+        doc=Doc(
+            "Answer as `POST /services/{id}/update` would; change nothing.",
+            request=dict[str, Any],
+            response=UpdateResult,
+        ),
     ),
     Route(
         "DELETE",

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
+from functools import partial
 
 import msgspec
 
 from manager.control.access.collections import changed_node
+from manager.control.dryruns import rehearse
 from manager.control.nodes.evictions import (
     find_evictions,
     settle_nodes,
@@ -85,6 +87,8 @@ class NodeControl:
         version: int,
         spec: NodeSpec,
         consent: Consent = Consent(),  # noqa: B008 -- frozen
+        *,
+        is_dry_run: bool = False,
     ) -> list[str]:
         """Change a node's name, labels, availability or requested role.
 
@@ -122,7 +126,7 @@ class NodeControl:
             found = find_evictions(before, tx)
             return admit_node_change(tx, f"node {node.name}", found, given, word)
 
-        return await self._store.update(change)
+        return await self._store.update(partial(rehearse, change) if is_dry_run else change)
 
     def plan_removal(self, ref: str, now: float) -> list[str]:
         """Return the warnings of `remove`, without a change."""

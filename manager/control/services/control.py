@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Literal, NamedTuple
 import msgspec
 
 from manager.access.caller import caller_of
+from manager.control.dryruns import rehearse
 from manager.control.references import find_service
 from manager.control.services.history import KeptVersion, kept_versions, returned_to
 from manager.control.services.placement import explain_service
@@ -251,6 +252,7 @@ class ServiceControl:
         review: Review | None = None,
         read_listeners: Callable[[], Mapping[NodeID, Sequence[Listener]]] = dict,
         consent: Consent | None = None,
+        is_dry_run: bool = False,
     ) -> ServiceResult:
         """Create, update or roll back a service; the warnings are of the same transaction.
 
@@ -263,6 +265,7 @@ class ServiceControl:
             read_listeners: returns the ports of this node's programs, since its description may be
                 a few seconds old. It is called only for a service with published ports.
             consent: the harm that the author accepts; by default none.
+            is_dry_run: whether to give the same answer, and store nothing.
 
         Raises:
             InvalidError: the spec breaks a rule, or `ref` fits several services.
@@ -290,7 +293,7 @@ class ServiceControl:
                 warnings += advice.warn_of_kept_ports(tx, [service], read_listeners()).values()
             return ServiceResult(service.id, warnings)
 
-        return await self._store.update(run)
+        return await self._store.update(partial(rehearse, run) if is_dry_run else run)
 
     def _prepare(
         self, change: Submission, review: Review | None, consent: Consent | None = None

@@ -89,7 +89,7 @@ class FakeNodes:
         """Find."""
         raise NotFoundError("node", ref)
 
-    async def update(self, ref: str, version: int, spec: NodeSpec, _consent) -> None:
+    async def update(self, ref: str, version: int, spec: NodeSpec, _consent, **_) -> None:
         """Record."""
         self.calls.append(("update_node", ref, version, spec))
 

@@ -4,6 +4,7 @@ import type { ComponentChildren } from "preact";
 import { useEffect, useRef, useState } from "preact/hooks";
 import { createChange, formatHarms, runChange } from "@/api/change";
 import { ApiError } from "@/api/client";
+import { type Plan, sendUpdate, type Update } from "@/api/update";
 import type { Consequence } from "@/api/wire";
 import { nameFields } from "@/lib/command";
 import { capitalize, grouped, messageOf } from "@/lib/format";
@@ -14,6 +15,7 @@ import { closeDialog, Dialog, openDialog } from "./Dialog";
 import { Field, type FieldSpec } from "./Field";
 import { Notice } from "./Notice";
 import { toast } from "./Toasts";
+import { usePlan } from "./usePlan";
 
 const AFFECTED_SHOWN_MAX = 12;
 
@@ -27,7 +29,7 @@ export interface Action<K extends string = never> {
   /** A field that is named like a flag takes that flag's place in errors. */
   fields?: Record<K, FieldSpec>;
   /** The result of a dry run. It is shown before the button, which accepts its harms. */
-  plan?: { Warnings?: readonly string[] | null; Consequences?: readonly Consequence[] };
+  plan?: Plan;
   /** Why the API takes it only with `force`. This is shown like a harm, which the button accepts. */
   obstacle?: string | false;
   /** The objects that are removed, stopped or changed with it. */
@@ -37,6 +39,16 @@ export interface Action<K extends string = never> {
   command: (values: Record<K, string>) => string;
   /** The flag with which the command accepts harm, if that is not `--accept`. */
   acceptFlag?: string;
+}
+
+interface Described<K extends string> {
+  /** Describes an update, and only reads. The dialog shows its dry run, and sends it. */
+  request: (values: Record<K, string>) => Promise<Update>;
+  run?: never;
+}
+
+interface Scripted<K extends string> {
+  request?: never;
   /**
    * Sends the requests, and may open the action of a next step. The dialog reports that the API
    * has accepted them, with its warnings; an error keeps the form open. Return only what a response
@@ -46,13 +58,15 @@ export interface Action<K extends string = never> {
   run: (values: Record<K, string>) => Promise<ComponentChildren | void>;
 }
 
+type Effect<K extends string> = Described<K> | Scripted<K>;
+
 let opened = 0;
 
-export function openAction<K extends string = never>(action: Action<K>): void {
+export function openAction<K extends string = never>(action: Action<K> & Effect<K>): void {
   openDialog(<ActionDialog key={++opened} action={action} />);
 }
 
-function ActionDialog<K extends string>({ action }: { action: Action<K> }) {
+function ActionDialog<K extends string>({ action }: { action: Action<K> & Effect<K> }) {
   const fields = Object.entries<FieldSpec>(action.fields ?? {}) as [K, FieldSpec][];
   const [values, setValues] = useState(() => initialValues(fields));
   const [state, setState] = useState<{
@@ -61,12 +75,20 @@ function ActionDialog<K extends string>({ action }: { action: Action<K> }) {
     result?: ComponentChildren;
     warnings?: readonly string[];
   }>({});
-  const planned = action.plan?.Consequences ?? [];
-  const foreseen = action.plan?.Warnings ?? [];
-  // What the manager has found about these values. Submitting them again accepts it.
-  const [harms, setHarms] = useState(planned);
+  const { request } = action;
+  const [sent, setSent] = useState<object>();
+  const isComplete = fields.every(([name, field]) => !field.required || values[name]);
+  const planning = usePlan(
+    request && isComplete && sent !== values ? () => request(values) : undefined,
+    values,
+  );
+  const plan = planning.plan ?? action.plan;
+  const foreseen = plan?.Warnings ?? [];
+  // What the manager has found about these values. Submitting them accepts it.
+  const [refused, setRefused] = useState<readonly Consequence[]>([]);
+  const harms = [...(plan?.Consequences ?? []), ...refused];
   const set = (name: K, value: string) => {
-    setHarms(planned);
+    setRefused([]);
     setValues((old) => ({ ...old, [name]: value }));
   };
   const isOpen = useRef(true);
@@ -79,7 +101,8 @@ function ActionDialog<K extends string>({ action }: { action: Action<K> }) {
 
   async function submit(event: Event) {
     event.preventDefault();
-    if (state.isBusy) return;
+    if (state.isBusy || planning.isUnread) return;
+    setSent(values);
     setState({ isBusy: true });
     const [number, change] = [opened, createChange(harms, Boolean(action.obstacle))];
     const isShown = () => isOpen.current && number === opened;
@@ -87,7 +110,9 @@ function ActionDialog<K extends string>({ action }: { action: Action<K> }) {
     const listNew = () =>
       [...change.warnings].filter((text) => !foreseen.includes(text) && !isAmong(harms, text));
     try {
-      const result = await runChange(change, () => action.run(values));
+      const result = await runChange(change, async () =>
+        action.request ? sendUpdate(await action.request(values)) : action.run(values),
+      );
       const isLastStep = change.isMade && number === opened;
       const warnings = listNew();
       const text =
@@ -105,7 +130,7 @@ function ActionDialog<K extends string>({ action }: { action: Action<K> }) {
       const text = nameFields(messageOf(error), action.fields ?? {});
       if (!isShown()) toast(`${action.title}: ${text}`, "bad");
       else setState({ error: found.length ? undefined : text, warnings: listNew() });
-      setHarms([...harms, ...found]);
+      setRefused([...refused, ...found]);
     }
     if (!isShown()) for (const warning of listNew()) toast(capitalize(warning), "warn");
     reportChange();
@@ -131,7 +156,7 @@ function ActionDialog<K extends string>({ action }: { action: Action<K> }) {
   const acceptance = objections.length ? ` ${acceptFlag ?? `--accept ${formatHarms(harms)}`}` : "";
   return (
     <Dialog title={action.title} wide={action.wide}>
-      <form onSubmit={submit}>
+      <form onSubmit={submit} aria-busy={planning.isPending}>
         <div class="dialog-body">
           {action.description && <p>{action.description}</p>}
           {fields.map(([name, field]) => (
@@ -159,7 +184,7 @@ function ActionDialog<K extends string>({ action }: { action: Action<K> }) {
           <Button
             submit
             kind={action.danger || objections.length ? "danger" : "primary"}
-            busy={state.isBusy}
+            busy={state.isBusy || planning.isUnread}
           >
             {typeof action.verb === "string" ? action.verb : action.verb(values)}
             {objections.length > 0 && " anyway"}

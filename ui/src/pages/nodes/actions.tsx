@@ -1,4 +1,4 @@
-import { del, get, post } from "@/api/client";
+import { del, get } from "@/api/client";
 import { useResource } from "@/api/resource";
 import type { ClusterNode, Forecast, NodeSpec, UpdateResult } from "@/api/wire";
 import { type Action, openAction } from "@/components/action";
@@ -16,11 +16,10 @@ import { adminOnly } from "@/session/rights";
 import { LABELS_FIELD, nodeReference } from "../common";
 import { useVolumes } from "../volumes/volume";
 
-async function update(id: string, change: (spec: NodeSpec) => Partial<NodeSpec>): Promise<void> {
+async function describeUpdate(id: string, change: (spec: NodeSpec) => Partial<NodeSpec>) {
   const { Spec, Version } = await get<ClusterNode>(path`/nodes/${id}`);
   const query = { version: Version.Index };
-  const spec = { ...Spec, ...change(Spec) };
-  await post(path`/nodes/${id}/update`, spec, { query });
+  return { kind: "nodes" as const, id, query, body: { ...Spec, ...change(Spec) } };
 }
 
 function tasksOn({ ID }: ClusterNode): string[] {
@@ -39,7 +38,7 @@ function changeSpec(
     title: `${dialog.verb} ${nodeName(ID)}`,
     command: () => cli(subcommand, nodeReference(ID)),
     acceptFlag: "--force",
-    run: () => update(ID, () => part).then(() => undefined),
+    request: () => describeUpdate(ID, () => part),
   });
 }
 
@@ -151,14 +150,13 @@ export function editLabels({ ID, Spec }: ClusterNode): void {
         nodeReference(ID),
       ),
     acceptFlag: "--force",
-    run: async ({ labels }) => {
-      await update(ID, (spec) => {
+    request: ({ labels }) =>
+      describeUpdate(ID, (spec) => {
         const kept = Object.entries(spec.Labels ?? {}).filter(
           ([key]) => !removed(labels).includes(key),
         );
         return { Labels: { ...Object.fromEntries(kept), ...parsePairs(added(labels).join("\n")) } };
-      });
-    },
+      }),
   });
 }
 

@@ -8,7 +8,7 @@ import type { FieldSpec } from "@/components/Field";
 import { filledIn } from "@/components/initial";
 import { cli, flag } from "@/lib/command";
 import { path } from "@/router/match";
-import { update } from "../services/actions";
+import { describeUpdate } from "../services/actions";
 import { StackNotice } from "../services/forms";
 import { PROXY } from "./api";
 import {
@@ -50,10 +50,10 @@ export function ComposeLines(props: { service?: ServiceRow; add?: string; remove
   return service ? <StackNotice service={service} lines={lines} /> : null;
 }
 
-async function saveRoute(service: ServiceRow, values: Values, remove?: string): Promise<void> {
+function describeRoute(service: ServiceRow, values: Values, remove?: string) {
   const add = checkRoute(values.address, values.port, values.options);
   const name = routeName(add);
-  await update(service, (spec) => {
+  return describeUpdate(service, (spec) => {
     if (name !== remove && findRoute(spec.Labels, name))
       throw new Error(`The route ${name} of ${service.Name} already exists. Edit it instead.`);
     return { ...spec, Labels: changeRoutes(spec.Labels, { add, remove }) };
@@ -72,9 +72,10 @@ export function addRoute(services: readonly ServiceRow[]): void {
     },
     preview: (values) => <ComposeLines service={find(values.service)} add={textOf(values)} />,
     command: (values) => cli("service update", flag("route-add", textOf(values)), values.service),
-    run: async (values) => {
+    request: (values) => {
       const service = find(values.service);
-      return service && saveRoute(service, values);
+      if (!service) throw new Error("Choose a service.");
+      return describeRoute(service, values);
     },
   });
 }
@@ -94,7 +95,7 @@ export function editRoute(service: ServiceRow, route: Route): void {
         flag("route-add", textOf(values)),
         service.Name,
       ),
-    run: (values) => saveRoute(service, values, name),
+    request: (values) => describeRoute(service, values, name),
   });
 }
 
@@ -106,12 +107,11 @@ export function removeRoute(service: ServiceRow, name: string): void {
     affects: [`Service ${service.Name}, which then gets no requests for ${name}`],
     preview: () => <ComposeLines service={service} remove={name} />,
     command: () => cli("service update", flag("route-rm", name), service.Name),
-    run: async () => {
-      await update(service, (spec) => ({
+    request: () =>
+      describeUpdate(service, (spec) => ({
         ...spec,
         Labels: changeRoutes(spec.Labels, { remove: name }),
-      }));
-    },
+      })),
   });
 }
 

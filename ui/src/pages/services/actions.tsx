@@ -1,4 +1,5 @@
-import { del, get, post, type Query } from "@/api/client";
+import { del, get, type Query } from "@/api/client";
+import { sendUpdate, type Update } from "@/api/update";
 import type { Service, ServiceRow, ServiceSpec } from "@/api/wire";
 import { openAction } from "@/components/action";
 import { Diff } from "@/components/Diff";
@@ -16,15 +17,22 @@ import { denied } from "@/session/rights";
 import { edited, envChange, restarted, scaled, started, stopped } from "./specs";
 
 /** Applies a change to the current spec, so that it undoes nobody else's. */
-export async function update(
+export async function describeUpdate(
   row: ServiceRow,
   change: (spec: ServiceSpec) => ServiceSpec,
   query?: Query,
-) {
+): Promise<Update> {
   const { Spec, Version } = await get<Service>(path`/services/${row.ID}`);
-  await post(path`/services/${row.ID}/update`, change(Spec), {
+  return {
+    kind: "services",
+    id: row.ID,
     query: { version: Version.Index, ...query },
-  });
+    body: change(Spec),
+  };
+}
+
+export async function update(...details: Parameters<typeof describeUpdate>): Promise<void> {
+  await sendUpdate(await describeUpdate(...details));
 }
 
 const unchanged = (spec: ServiceSpec) => spec;
@@ -72,9 +80,7 @@ export function scale(service: ServiceRow): void {
     preview: () => <LostVolumes of={{ service: service.ID }} />,
     fields: { replicas: { label: "Replicas", kind: "number", initial, required: true } },
     command: ({ replicas }) => cli("service scale", `${service.Name}=${replicas}`),
-    run: async ({ replicas }) => {
-      await update(service, (spec) => scaled(spec, Number(replicas)));
-    },
+    request: ({ replicas }) => describeUpdate(service, (spec) => scaled(spec, Number(replicas))),
   });
 }
 
@@ -85,9 +91,7 @@ export function restart(service: ServiceRow): void {
     description: "All tasks are replaced in a rolling update.",
     affects: activeTasks(service),
     command: () => cli("service restart", service.Name),
-    run: async () => {
-      await update(service, restarted);
-    },
+    request: () => describeUpdate(service, restarted),
   });
 }
 
@@ -99,9 +103,7 @@ export function stop(service: ServiceRow): void {
     description: "All tasks stop. The service keeps its settings until you start it again.",
     affects: activeTasks(service),
     command: () => cli("service stop", service.Name),
-    run: async () => {
-      await update(service, stopped);
-    },
+    request: () => describeUpdate(service, stopped),
   });
 }
 
@@ -112,9 +114,7 @@ export function start(service: ServiceRow): void {
     preview: () => <LostVolumes of={{ service: service.ID }} />,
     description: "The service gets as many tasks as it had before it was stopped.",
     command: () => cli("service start", service.Name),
-    run: async () => {
-      await update(service, started);
-    },
+    request: () => describeUpdate(service, started),
   });
 }
 
@@ -151,9 +151,8 @@ export function edit(service: ServiceRow, spec: ServiceSpec): void {
         flag("env-rm", envOf(env).remove),
         service.Name,
       ),
-    run: async ({ image, env }) => {
-      await update(service, (current) => edited(current, imageOf(image), envOf(env)));
-    },
+    request: ({ image, env }) =>
+      describeUpdate(service, (current) => edited(current, imageOf(image), envOf(env))),
   });
 }
 
@@ -169,9 +168,7 @@ export function rollBack(service: ServiceRow, from: object, to: object, version?
       : "The service returns to its previous spec.",
     preview: () => changes.length > 0 && <Diff lines={changes} />,
     command: () => cli("service rollback", flag("to", version?.toString()), service.Name),
-    run: async () => {
-      await update(service, unchanged, { rollback: version ?? "previous" });
-    },
+    request: () => describeUpdate(service, unchanged, { rollback: version ?? "previous" }),
   });
 }
 

@@ -6,7 +6,7 @@ import { openAction } from "@/components/action";
 import { reportFailure } from "@/components/Toasts";
 import { cli, flag } from "@/lib/command";
 import type { FileKind } from "../files/file";
-import { update } from "./actions";
+import { describeUpdate } from "./actions";
 import { StackNotice } from "./forms";
 
 const ROLLING = "The tasks are replaced in a rolling update.";
@@ -15,7 +15,7 @@ function changeContainer(
   service: ServiceRow,
   change: (container: ContainerSpec) => Partial<ContainerSpec>,
 ) {
-  return update(service, (spec: ServiceSpec) => {
+  return describeUpdate(service, (spec: ServiceSpec) => {
     const container = spec.TaskTemplate.ContainerSpec;
     const ContainerSpec = { ...container, ...change(container) };
     return { ...spec, TaskTemplate: { ...spec.TaskTemplate, ContainerSpec } };
@@ -47,10 +47,10 @@ export const attachFile = reportFailure(async (service: ServiceRow, kind: FileKi
         service.Name,
       );
     },
-    run: async ({ name, target }) => {
+    request: ({ name, target }) => {
       const id = files.find(({ Spec }) => Spec.Name === name)?.ID ?? "";
       const File = { Name: target.trim() || name, UID: "0", GID: "0", Mode: 0o444 };
-      await changeContainer(service, ({ Secrets = [], Configs = [] }) =>
+      return changeContainer(service, ({ Secrets = [], Configs = [] }) =>
         kind === "secret"
           ? { Secrets: [...Secrets, { SecretID: id, SecretName: name, File }] }
           : { Configs: [...Configs, { ConfigID: id, ConfigName: name, File }] },
@@ -67,12 +67,11 @@ export function detachFile(service: ServiceRow, kind: FileKind, name: string): v
     description: `${ROLLING} The ${kind} itself stays.`,
     preview: () => <StackNotice service={service} />,
     command: () => cli("service update", flag(`${kind}-rm`, name), service.Name),
-    run: async () => {
-      await changeContainer(service, ({ Secrets, Configs }) =>
+    request: () =>
+      changeContainer(service, ({ Secrets, Configs }) =>
         kind === "secret"
           ? { Secrets: Secrets?.filter(({ SecretName }) => SecretName !== name) }
           : { Configs: Configs?.filter(({ ConfigName }) => ConfigName !== name) },
-      );
-    },
+      ),
   });
 }

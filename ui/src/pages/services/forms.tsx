@@ -7,7 +7,7 @@ import { filledIn } from "@/components/initial";
 import { Notice } from "@/components/Notice";
 import { cli, flag } from "@/lib/command";
 import { changedValues } from "@/lib/edits";
-import { update } from "./actions";
+import { describeUpdate } from "./actions";
 import { changeLimits, formatLimits, readLimits } from "./limits";
 import { changePorts, comparePorts, describePort, formatPort } from "./ports";
 
@@ -56,9 +56,8 @@ export function editLimits(service: ServiceRow, spec: ServiceSpec): void {
         ),
         service.Name,
       ),
-    run: async (values) => {
-      await update(service, (current) => changeLimits(current, changedValues(before, values)));
-    },
+    request: (values) =>
+      describeUpdate(service, (current) => changeLimits(current, changedValues(before, values))),
   });
 }
 
@@ -98,8 +97,7 @@ export function editPorts(service: ServiceRow, spec: ServiceSpec): void {
         service.Name,
       );
     },
-    run: async ({ ports }) => {
-      await update(service, (current) => changePorts(current, comparePorts(before, ports)));
-    },
+    request: ({ ports }) =>
+      describeUpdate(service, (current) => changePorts(current, comparePorts(before, ports))),
   });
 }

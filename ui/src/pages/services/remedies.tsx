@@ -14,7 +14,7 @@ import { VOLUMES as BACKUPS } from "../backups/api";
 import { VOLUMES as REPLICATION } from "../replication/api";
 import { rollBack as rollBackStack } from "../stacks/actions";
 import { restoreTrashed } from "../volumes/removal";
-import { rollBack, steerUpdate, update } from "./actions";
+import { describeUpdate, rollBack, steerUpdate, update } from "./actions";
 import { restarted } from "./specs";
 
 export function runAgain(service: ServiceRow, isAwaited = false): void {
@@ -23,9 +23,7 @@ export function runAgain(service: ServiceRow, isAwaited = false): void {
     verb: "Run",
     description: `It runs as it is deployed.${isAwaited ? " If it succeeds, the services that wait for it are updated. Until then, their old version serves on." : ""}`,
     command: () => cli("service update --force", service.Name),
-    run: async () => {
-      await update(service, restarted);
-    },
+    request: () => describeUpdate(service, restarted),
   });
 }
 
