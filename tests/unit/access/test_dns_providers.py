@@ -2,6 +2,7 @@
 
 import io
 import json
+import logging
 import re
 from urllib.parse import parse_qsl, unquote, urlsplit
 
@@ -127,6 +128,13 @@ class Api:
         )
         sets = f"<ResourceRecordSets>{sets}</ResourceRecordSets>"
         return f"<R>{sets}<IsTruncated>false</IsTruncated></R>"
+
+
+@pytest.fixture(autouse=True)
+def restore_logging():
+    """The code under test has a process of its own, whose logging it turns off."""
+    yield
+    logging.disable(logging.NOTSET)
 
 
 @pytest.fixture(params=["cloudflare", "hetzner", "route53"])

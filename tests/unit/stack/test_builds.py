@@ -11,13 +11,20 @@ from stack.variables.interpolation import Variables
 FILES = {"/s/db/db.yml": "services: {db: {build: {additional_contexts: [x=../x]}}}"}
 
 
+def read_file(path):
+    """Fail as a disk does."""
+    if path not in FILES:
+        raise FileNotFoundError(path)
+    return FILES[path]
+
+
 def planned(*texts, stack="shop", builds_all=False, warn=print):
     """Plan the builds of files that lie in /s."""
     settings = LoadSettings(
         directory="/s",
         home="/h",
         variables=Variables({"TOKEN": "t0k", "SET": "1"}),
-        read=FILES.__getitem__,
+        read=read_file,
         has_dotenv=False,
         builds_all=builds_all,
         warn=warn,
