@@ -17,6 +17,7 @@ if TYPE_CHECKING:
     from cli.output.views import Listing, Row
 
 POLL_SECONDS = 0.2
+_FIRST_POLL_SECONDS, _PAUSE_SHARE = 0.02, 0.1
 STALE_SECONDS_MAX = 60.0
 """How long a command waits for a manager whose answers may be stale."""
 UP_TO_DATE = {"_up-to-date": ["true"]}
@@ -189,6 +190,12 @@ def print_warnings(console: Console, answer: Any) -> None:
             console.warn(warning)
 
 
+def pause_polling(console: Console, began: float) -> None:
+    """Sleep between two polls: the longer a wait has lasted, the less a delay adds to it."""
+    pause = _FIRST_POLL_SECONDS + _PAUSE_SHARE * (console.monotonic - began)
+    time.sleep(min(pause, POLL_SECONDS))
+
+
 def await_end(
     console: Console,
     query: dict[str, str | None],
@@ -208,6 +215,7 @@ def await_end(
     """
     from proto.states import TaskState  # noqa: PLC0415 -- only with --wait
 
+    began = console.monotonic
     while True:
         places = {
             task.get("NodeID", "")
@@ -224,7 +232,7 @@ def await_end(
         if places <= down.keys():
             break
         check()
-        time.sleep(POLL_SECONDS)
+        pause_polling(console, began)
     for name in sorted(down[place] for place in places):
         console.warn(f"node {name} is down: it will stop {what} when it reconnects")
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from collections import defaultdict
 from collections.abc import Collection, Mapping
 from typing import Any
@@ -17,10 +16,6 @@ from cli.output.progress import ProgressDisplay
 from cli.program import Console
 from cli.specs.routes import has_routes
 from proto.deployments.outcomes import Goal
-
-_FIRST_POLL_SECONDS = 0.03
-_PAUSE_SHARE = 0.1
-"""Pauses grow with the time waited, so that a quick change is not noticed late."""
 
 
 class _Progress:
@@ -84,8 +79,7 @@ def await_stack(
                     f"stack {outcome.stack} is not ready after {seconds_max} s. The change stays "
                     f"in effect: see `swarm ps -p {outcome.stack}`."
                 )
-            pause = _FIRST_POLL_SECONDS + _PAUSE_SHARE * (console.monotonic - began)
-            time.sleep(min(pause, common.POLL_SECONDS))
+            common.pause_polling(console, began)
     except KeyboardInterrupt:
         if not quiet:
             console.line("Operation continuing in background.")
