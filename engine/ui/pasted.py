@@ -24,8 +24,9 @@ from stack.conversion.deployment import check_size, objects_of
 from stack.conversion.requests import Conversion
 from stack.conversion.warnings import warnings_of
 from stack.document import Path, Position, read_document
+from stack.loading.filenames import DOT_ENV
 from stack.loading.generated import find_recipes
-from stack.loading.manifest import DOT_ENV, LoadSettings, Manifest, load
+from stack.loading.manifest import LoadSettings, Manifest, load
 from stack.project.planning import plan_project
 from stack.project.texts import TextFolder
 from stack.report import LimitError, LoadError, Report

@@ -21,9 +21,9 @@ from proto.deployments.gitwire import HOST_VARIABLE, CommitJob
 from proto.errors import InvalidError, SwarmError
 from proto.text import system_reason
 from stack.builds import ServiceBuild
-from stack.loading.filenames import DEFAULT_FILES, find_default_files, find_new_override
+from stack.loading.filenames import DEFAULT_FILES, DOT_ENV, find_default_files, find_new_override
 from stack.loading.generated import find_recipes
-from stack.loading.manifest import DOT_ENV, LoadSettings, Manifest, load
+from stack.loading.manifest import LoadSettings, Manifest, load
 from stack.report import LoadError
 from stack.schema.keys import BUILD
 from stack.schema.values import Spot

@@ -8,6 +8,8 @@ from collections.abc import Callable, Collection, Sequence
 COMPOSE_FILES = ("compose.yaml", "compose.yml", "docker-compose.yml", "docker-compose.yaml")
 """Docker Compose's names, in its order."""
 DEFAULT_FILES = (*COMPOSE_FILES, "stack.yml", "stack.yaml", "docker-stack.yml", "docker-stack.yaml")
+DOT_ENV = ".env"
+"""The file of variables that is read by itself."""
 
 
 def find_default_files(

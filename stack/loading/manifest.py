@@ -21,6 +21,7 @@ from stack.compose.projectname import PROJECT_NAME, find_project_name
 from stack.compose_mode import MOUNT_CHOICES, PROJECT_MOUNT
 from stack.document import read_document, value_count
 from stack.loading.definitions import Definitions
+from stack.loading.filenames import DOT_ENV
 from stack.loading.generated import GENERATE, read_section
 from stack.loading.merging import merged
 from stack.loading.profiles import check_profiles, read_compose_profiles, split_by_profiles
@@ -63,8 +64,7 @@ _TOP: Mapping[str, Reader] = {
 }
 _MERGED = frozenset({"services", *_SECTIONS})
 _NO_EFFECT = "is empty, so the earlier value stays: use !reset to remove it"
-DOT_ENV = ".env"
-"""The file of variables that is read by itself."""
+
 
 INCLUDES_MAX = 100
 EXTENDS_MAX = 50

@@ -10,8 +10,7 @@ from http import HTTPStatus
 from cli.commands import common, habits
 from cli.commands.project.locating import FILE, LOCATING, Project, open_project
 from cli.commands.project.timeout import TIMEOUT, check_timeout
-from cli.commands.stacks.objects import stack_filter
-from cli.commands.stacks.plan import fetch_project
+from cli.commands.stacks.objects import fetch_project, stack_filter
 from cli.commands.stacks.stack import REMOVE, is_followed, remove_objects
 from cli.commands.volumetrash import print_removal
 from cli.connection.choice import chosen_context

@@ -3,20 +3,22 @@
 from __future__ import annotations
 
 import contextlib
-from typing import NamedTuple, override
+from typing import TYPE_CHECKING, NamedTuple, override
 
-from cli.commands.stacks.files import load_stack, name_project, survey_files
-from cli.commands.stacks.finding import FoundFiles, NoFilesError, find_files
-from cli.commands.stacks.folder import find_origin, name_folder
+from cli.commands.stacks.finding import FoundFiles, NoFilesError, find_files, name_project
 from cli.commands.stacks.inputs import Inputs
-from cli.commands.stacks.naming import fetch_deployed_files
-from cli.commands.stacks.plan import fetch_project
+from cli.commands.stacks.objects import fetch_deployed_files, fetch_project
+from cli.commands.stacks.origin import find_origin, name_folder
 from cli.errors import CommandError
 from cli.parsing.flags import Flags
 from cli.program import Console
 from proto.deployments.projects import is_same_project
 from proto.text import printable
-from stack.loading.manifest import Manifest
+
+if TYPE_CHECKING:
+    from stack.loading.manifest import Manifest
+
+# ruff: noqa: PLC0415 -- Most commands need only the name, and the loader would double their time.
 
 
 class QuietConsole(Console):
@@ -57,12 +59,16 @@ class ProjectFolder(NamedTuple):
 
     def survey(self, console: Console) -> Manifest:
         """Return the manifest with all profiles; raises as `survey_files`."""
+        from cli.commands.stacks.files import survey_files
+
         return survey_files(console, self.found, self.stack)
 
     def _is_deployed(self, console: Console) -> bool:
         """Tell whether the stack's newest revision has these compose files."""
         if not (deployed := fetch_deployed_files(console, self.stack)):
             return False
+        from cli.commands.stacks.files import load_stack
+
         with contextlib.closing(QuietConsole.beside(console)) as quiet:
             loaded = load_stack(quiet, self.flags, stack=self.stack, found=self.found)
         return sorted(deployed.values()) == sorted(loaded.texts.values())

@@ -11,8 +11,7 @@ from cli.commands.project.folder import ProjectFolder, QuietConsole
 from cli.commands.project.locating import Project
 from cli.commands.stacks.deploy import deploy, prepare_deployment
 from cli.commands.stacks.inputs import Inputs
-from cli.commands.stacks.objects import stack_path
-from cli.commands.stacks.plan import fetch_project
+from cli.commands.stacks.objects import fetch_project, stack_path
 from cli.commands.stacks.preflight import build_trial, list_problems
 from cli.commands.stacks.stack import is_followed
 from cli.errors import CommandError, DaemonError, UnreachableError

@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 
 from cli.commands.project.locating import FILE, NAME, Project, may_have_files, open_project
-from cli.commands.stacks.plan import fetch_project
+from cli.commands.stacks.objects import fetch_project
 from cli.errors import CommandError
 from cli.parsing.flags import Flags
 from cli.program import Console

@@ -217,7 +217,7 @@ def _load(
     check_files(console, found, stack, loaded)
     if loaded.settings is None or not loaded.settings.is_compose:
         return stack, loaded
-    from cli.commands.stacks.folder import find_origin  # noqa: PLC0415 -- only for projects
+    from cli.commands.stacks.origin import find_origin  # noqa: PLC0415 -- only for projects
 
     # Only a command that chooses Compose's meaning names the stack's project.
     origin = find_origin(found.directory) if flags.is_on("compose") else ""

@@ -12,10 +12,9 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from msgspec.structs import replace
 
-from cli.commands.stacks.finding import EnvFiles, FoundFiles, find_files
+from cli.commands.stacks.finding import EnvFiles, FoundFiles, find_files, name_project
 from cli.commands.stacks.inputs import Inputs
-from cli.commands.stacks.objects import checked_name
-from cli.commands.stacks.plan import fetch_project
+from cli.commands.stacks.objects import checked_name, fetch_project
 from cli.commands.stacks.variables import ClusterVariables
 from cli.errors import CommandError
 from cli.files.contentfile import read_text
@@ -25,11 +24,11 @@ from cli.program import Console
 from proto.containers.hostaccess import ALLOWABLE
 from proto.deployments.stacks import Substitution, check_stack_name
 from proto.errors import InvalidError, SwarmError
-from stack.compose.projectname import find_project_name
 from stack.conversion.requests import Conversion
 from stack.conversion.warnings import warnings_of
 from stack.document import read_document
-from stack.loading.manifest import DOT_ENV, LoadSettings, Manifest, load
+from stack.loading.filenames import DOT_ENV
+from stack.loading.manifest import LoadSettings, Manifest, load
 from stack.report import LoadError, Report
 from stack.schema.used_names import undefined_names
 from stack.variables.dotenv import OptionalDotenv
@@ -128,12 +127,6 @@ def _has_compose_meaning(console: Console, stack: str) -> bool:
 
 def _warner(console: Console) -> Callable[[str], None]:
     return lambda message: console.warn(f"warning: {message}")
-
-
-def name_project(found: FoundFiles) -> str:
-    """Return the stack that `swarm up` would deploy."""
-    directory = os.path.normpath(found.directory)
-    return find_project_name(found.files, found.env.read_variables(), directory)
 
 
 def _build_settings(found: FoundFiles, variables: Variables, stack: str) -> LoadSettings:

@@ -16,8 +16,8 @@ from cli.errors import CommandError
 from cli.files.contentfile import given_text, read_text
 from cli.parsing.flags import Flags, boolean
 from proto.errors import InvalidError
-from stack.loading.filenames import COMPOSE_FILES, DEFAULT_FILES, find_default_files
-from stack.loading.manifest import DOT_ENV
+from stack.compose.projectname import find_project_name
+from stack.loading.filenames import COMPOSE_FILES, DEFAULT_FILES, DOT_ENV, find_default_files
 from stack.variables.dotenv import OptionalDotenv, read_dotenv
 from stack.variables.interpolation import Variables
 from stack.variables.stored import StoredVariables
@@ -173,3 +173,9 @@ def working_directory() -> str:
         return str(Path.cwd())
     except FileNotFoundError:
         raise CommandError("the current directory was removed") from None
+
+
+def name_project(found: FoundFiles) -> str:
+    """Return the stack that `swarm up` would deploy."""
+    directory = os.path.normpath(found.directory)
+    return find_project_name(found.files, found.env.read_variables(), directory)

@@ -4,17 +4,14 @@ from __future__ import annotations
 
 import errno
 import os
-import re
 import shutil
 import stat
 import subprocess
 import sys
 from pathlib import Path
 
-from proto.deployments.projects import name_repository
 from stack.project.archive import Entry
 
-_REMOTE = re.compile(r'^\[remote "origin"\][^\[]*?^\s*url\s*=\s*"?([^\s"]+)', re.MULTILINE)
 OUTSIDE = "it is outside the repository"
 
 
@@ -118,19 +115,3 @@ class LocalFolder:
         )
         found = {os.fsdecode(item) for item in ran.stdout.split(b"\0") if item}
         return None if ran.returncode else found if name == "." else {"" for _ in found}
-
-
-def find_origin(directory: str) -> str:
-    """Return what identifies a project: the repository that it was cloned from, or its folder."""
-    here = Path(directory).resolve()
-    top = next((path for path in (here, *here.parents) if os.path.lexists(path / ".git")), None)
-    if top is not None and os.access(top / ".git/config", os.R_OK):
-        found = _REMOTE.search((top / ".git/config").read_text("utf-8", "replace"))
-        if found:
-            return name_repository(found[1], here.relative_to(top).as_posix())
-    return name_folder(directory)
-
-
-def name_folder(directory: str) -> str:
-    """Return the origin that a project has, or had, without a git remote."""
-    return os.fsencode(Path(directory).resolve()).decode(errors="replace")

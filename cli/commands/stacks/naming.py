@@ -4,12 +4,10 @@ from __future__ import annotations
 
 import posixpath
 from collections.abc import Collection, Sequence
-from typing import Any
 
-from cli.commands.stacks.files import LoadedStack, name_project, survey_files
-from cli.commands.stacks.finding import EnvFiles, FoundFiles
-from cli.commands.stacks.objects import stack_path
-from cli.commands.stacks.plan import fetch_project
+from cli.commands.stacks.files import LoadedStack, survey_files
+from cli.commands.stacks.finding import EnvFiles, FoundFiles, name_project
+from cli.commands.stacks.objects import fetch_deployed_files, fetch_project, stack_path
 from cli.errors import CommandError
 from cli.program import Console
 from proto.text import did_you_mean, printable
@@ -89,11 +87,3 @@ def check_files(console: Console, found: FoundFiles, stack: str, loaded: LoadedS
 
 def _list_basenames(paths: Collection[str]) -> set[str]:
     return set(map(posixpath.basename, paths))
-
-
-def fetch_deployed_files(console: Console, stack: str) -> Any:
-    """Return the texts of the compose files of a stack's newest revision, by their names."""
-    if not (revisions := console.engine.get(stack_path(stack, "revisions"))):
-        return {}
-    newest = console.engine.get(stack_path(stack, f"revisions/{revisions[0]['Revision']}"))
-    return newest["ComposeFiles"]

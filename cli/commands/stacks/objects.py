@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from typing import Any
 
 from cli.connection.transport import filters, quoted
 from cli.errors import CommandError, DaemonError
@@ -44,3 +45,16 @@ def remove_one(console: Console, noun: str, name: str, identifier: str) -> None:
 def stack_path(stack: str, operation: str) -> str:
     """Return the path of an operation on a stack."""
     return f"/stacks/v1/{quoted(stack)}/{operation}"
+
+
+def fetch_project(console: Console, stack: str) -> Any:
+    """Return the JSON of `WireStoredProject`."""
+    return console.engine.get(stack_path(stack, "project"))
+
+
+def fetch_deployed_files(console: Console, stack: str) -> Any:
+    """Return the texts of the compose files of a stack's newest revision, by their names."""
+    if not (revisions := console.engine.get(stack_path(stack, "revisions"))):
+        return {}
+    newest = console.engine.get(stack_path(stack, f"revisions/{revisions[0]['Revision']}"))
+    return newest["ComposeFiles"]

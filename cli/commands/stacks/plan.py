@@ -20,11 +20,6 @@ if TYPE_CHECKING:
 CHANGES_EXIT_CODE = 2
 
 
-def fetch_project(console: Console, stack: str) -> Any:
-    """Return the JSON of `WireStoredProject`."""
-    return console.engine.get(stack_path(stack, "project"))
-
-
 def send_plan(
     console: Console,
     flags: Flags,

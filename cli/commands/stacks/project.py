@@ -8,7 +8,7 @@ import msgspec
 
 from cli.commands.stacks.files import LoadedStack
 from cli.commands.stacks.inputs import Inputs
-from cli.commands.stacks.plan import fetch_project
+from cli.commands.stacks.objects import fetch_project
 from cli.program import Console
 from proto.deployments.projects import WireProject, WireStoredProject
 from proto.text import printable

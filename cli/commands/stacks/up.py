@@ -10,8 +10,7 @@ from typing import TYPE_CHECKING, Any
 from cli.commands import common
 from cli.commands.stacks.addresses import describe_ports, find_address
 from cli.commands.stacks.files import LoadedStack
-from cli.commands.stacks.objects import stack_filter
-from cli.commands.stacks.plan import fetch_project
+from cli.commands.stacks.objects import fetch_project, stack_filter
 from cli.commands.stacks.preflight import check_before_build
 from cli.commands.stacks.project import describe_mounts
 from cli.errors import CommandError
@@ -55,7 +54,7 @@ def review_project(
         console.line(line)
     if not (question := printable(plan.get("Question", ""), 1000)):
         return loaded
-    from cli.commands.stacks.folder import name_folder  # noqa: PLC0415 -- only for projects
+    from cli.commands.stacks.origin import name_folder  # noqa: PLC0415 -- only for projects
 
     # The same folder may have got a git remote since.
     if not (loaded.settings and stored["Origin"] == name_folder(loaded.settings.directory)):

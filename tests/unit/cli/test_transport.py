@@ -313,9 +313,6 @@ def test_commands_import_little(tmp_path: Path) -> None:
         "('msgspec', 'rich', 'aiohttp', 'asyncio', 'structlog', 'shlex', 'typing_extensions')"
         "or m.startswith('proto.')))"
     )
-    import subprocess  # noqa: PLC0415 -- only here
-    import sys  # noqa: PLC0415 -- only here
-
     done = subprocess.run(
         [sys.executable, "-c", code],
         capture_output=True,
@@ -334,6 +331,18 @@ def test_commands_import_little(tmp_path: Path) -> None:
             )
         ]
     )
+
+
+def test_a_project_is_named_without_the_compose_loader(tmp_path: Path) -> None:
+    """`ps`, `logs`, `exec` and `stop` need only the stack's name."""
+    (tmp_path / "compose.yaml").write_text("name: shop\nservices: {web: {image: web}}")
+    code = (
+        "import sys; from cli.commands.project.folder import Flags, find_folder;"
+        "print(find_folder(Flags()).stack,"
+        "sys.modules.keys() & {'stack.loading.manifest', 'proto.objects', 'tarfile'})"
+    )
+    found = subprocess.check_output([sys.executable, "-c", code], cwd=tmp_path, text=True)
+    assert found == "shop set()\n"
 
 
 @pytest.mark.parametrize(

@@ -9,7 +9,8 @@ import tarfile
 
 import pytest
 
-from cli.commands.stacks.folder import LocalFolder, find_origin
+from cli.commands.stacks.folder import LocalFolder
+from cli.commands.stacks.origin import find_origin
 from manager.control.files.control import SECRET_BYTES_MAX
 from proto.deployments.projects import PACKED_BYTES_MAX, WireStoredProject, name_repository
 from stack.loading.manifest import LoadSettings, load
