@@ -8,7 +8,6 @@ from functools import partial
 import msgspec
 
 from manager.control.access.collections import changed_node
-from manager.control.dryruns import rehearse
 from manager.control.nodes.evictions import (
     find_evictions,
     settle_nodes,
@@ -106,6 +105,7 @@ class NodeControl:
             SequenceConflictError: a user changed the node since `version`.
         """
         from manager.control.consequences.check import admit_node_change  # noqa: PLC0415 -- late
+        from manager.control.dryruns import rehearse  # noqa: PLC0415 -- late
 
         check_node_spec(spec)
 

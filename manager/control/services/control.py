@@ -15,7 +15,6 @@ from typing import TYPE_CHECKING, Literal, NamedTuple
 import msgspec
 
 from manager.access.caller import caller_of
-from manager.control.dryruns import rehearse
 from manager.control.references import find_service
 from manager.control.services.history import KeptVersion, kept_versions, returned_to
 from manager.control.services.placement import explain_service
@@ -278,6 +277,7 @@ class ServiceControl:
                 something that this version cannot do.
             SequenceConflictError: a user changed the service since `version`.
         """
+        from manager.control.dryruns import rehearse  # noqa: PLC0415 -- not idle
         from manager.control.specs import advice  # noqa: PLC0415 -- an idle manager does not need it
 
         write = self._prepare(change, review, consent)
