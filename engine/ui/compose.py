@@ -11,7 +11,6 @@ import msgspec
 from aiohttp import web
 
 from engine.convert.compose import StackMemory, WireCompose, WireConverted, WireProblem
-from engine.convert.stack import WireService
 from engine.gate.call import principal_of
 from engine.gate.rights import act_for_caller, rights_of
 from engine.http.feature_state import SHARED
@@ -86,4 +85,4 @@ async def _pin_images(request: web.Request, result: WireConverted) -> None:
                 {"Architecture": platform.get("architecture", ""), "OS": platform.get("os", "")}
                 for platform in platforms
             ]
-        services[index] = WireService(service.spec, keep_image=bool(reference.digest))
+        services[index] = msgspec.structs.replace(service, keep_image=bool(reference.digest))

@@ -20,8 +20,8 @@ from engine.convert.stack import WireDeployment
 from proto.deployments.gitwire import WireVariable
 from proto.deployments.projects import WireProject
 from proto.errors import InvalidError
-from stack.conversion.deployment import check_size, objects_of
-from stack.conversion.requests import Conversion
+from stack.conversion.deployment import asks_for_pull, check_size, objects_of
+from stack.conversion.requests import Body, Conversion
 from stack.conversion.warnings import warnings_of
 from stack.document import Path, Position, read_document
 from stack.loading.filenames import DOT_ENV
@@ -136,7 +136,7 @@ def converted(
         try:
             body, specs = objects_of(conversion, variables, files.content)
             body |= {"Variables": sorted(variables.found), "Project": msgspec.to_builtins(project)}
-            body["Services"] = [{"Spec": spec, "KeepImage": True} for spec in specs.values()]
+            body["Services"] = _list_services(stack, manifest, specs)
             passed_on = list_passed_on(manifest)
             unset = list_unset(variables, memory.last_used, passed_on, texts.values())
             body["Substitutions"] = unset
@@ -204,6 +204,15 @@ def _list_given(
                 yield WireVariable(name=name, value=value, secret=name in secrets and bool(value))
     except LimitError as error:
         warn(error.message)
+
+
+def _list_services(stack: str, manifest: Manifest, specs: Mapping[str, Body]) -> list[Body]:
+    """As in `stack deploy`, a service with data keeps its image unless the file asks for a pull."""
+    services = []
+    for spec in specs.values():
+        keys = manifest["services"][spec["Name"].removeprefix(f"{stack}_")]
+        services.append({"Spec": spec, "KeepImage": True, "HoldImage": not asks_for_pull(keys)})
+    return services
 
 
 def _keep(stack: str, manifest: Manifest, files: _Files, existing: Collection[str]) -> list[str]:

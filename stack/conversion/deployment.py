@@ -19,6 +19,12 @@ from stack.variables.secret_references import is_variable_secret
 from stack.variables.stored import list_recipes
 
 SECTIONS = ("secrets", "configs")
+_NO_PULL = frozenset({"missing", "if_not_present", "never"})
+
+
+def asks_for_pull(service: Mapping[str, Any]) -> bool:
+    """Tell whether a service of a file wants the newest image of its tag, even if it has data."""
+    return service.get("pull_policy", "missing") not in _NO_PULL
 
 
 def contents_of(

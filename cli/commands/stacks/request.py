@@ -15,11 +15,10 @@ from cli.program import Console
 from proto.deployments.stacks import IMAGE_LABEL
 from proto.errors import InvalidError
 from proto.images.storenames import store_name
-from stack.conversion.deployment import check_size, objects_of
+from stack.conversion.deployment import asks_for_pull, check_size, objects_of
 from stack.conversion.requests import Body, Conversion
 
 ALWAYS, CHANGED, NEVER = "always", "changed", "never"
-_NO_PULL = frozenset({"missing", "if_not_present", "never"})
 KEPT_VERSION_WARNING = """\
 image {image} could not be accessed on a registry to look for
 a newer version. Service {name} keeps its current version.
@@ -94,7 +93,7 @@ def _hold_images(
     """Let services with data keep their images, unless the file asks for a pull."""
     for service in services:
         keys = loaded.manifest["services"][service["Spec"]["Name"].removeprefix(f"{stack}_")]
-        if keys["image"] not in built and keys.get("pull_policy", "missing") in _NO_PULL:
+        if keys["image"] not in built and not asks_for_pull(keys):
             service["HoldImage"] = True
 
 

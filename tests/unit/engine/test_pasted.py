@@ -217,3 +217,10 @@ def test_variables_alone_can_be_read():
     """The UI does that for stacks without a compose file."""
     result = convert_known(StackMemory(is_deployed=True), "A=1", "services: {}")
     assert (result.problems, result.warnings, len(result.variables)) == ([], [], 1)
+
+
+def test_a_service_with_data_holds_its_image_unless_the_file_asks_for_a_pull():
+    """As in `stack deploy`, no edit upgrades a database."""
+    result = convert(f"{WEB}  db:\n    image: db:1\n    pull_policy: always\n")
+    held = {row.spec["Name"]: row.hold_image for row in result.deployment.services}
+    assert held == {"shop_web": True, "shop_db": False}
