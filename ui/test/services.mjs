@@ -3,6 +3,7 @@ import { test } from "node:test";
 import { changeRoutes, checkRoute } from "../src/pages/proxy/labels";
 import { changeLimits, readLimits } from "../src/pages/services/limits";
 import { changePorts, comparePorts } from "../src/pages/services/ports";
+import { withDefaultOrder } from "../src/pages/services/specs";
 
 test("a route is replaced in whichever label has it", () => {
   const labels = {
@@ -56,4 +57,14 @@ test("ports that a form does not change stay", () => {
   });
   for (const line of ["0", "70000:80", "80:", "http"])
     assert.throws(() => changePorts(spec, comparePorts([], line)), /not a port/);
+});
+
+test("a routed service keeps start-first when it gets a reservation", () => {
+  const routed = { Labels: { "swarm.route": "a.test:80" }, TaskTemplate: {} };
+  const reserved = changeLimits(routed, { "reserve-memory": "1G" });
+  const count = (spec, former) => Object.keys(withDefaultOrder(spec, former).Labels).length;
+  assert.equal(count(reserved, routed), 3);
+  assert.equal(count(reserved, { ...reserved, Labels: {} }), 3);
+  assert.equal(count(reserved, reserved), 1);
+  assert.equal(count({ ...reserved, UpdateConfig: { Order: "stop-first" } }, routed), 1);
 });

@@ -14,7 +14,7 @@ import { nodeName, taskName, tasksOf } from "@/live/store";
 import { navigate } from "@/router/location";
 import { path } from "@/router/match";
 import { denied } from "@/session/rights";
-import { edited, envChange, restarted, scaled, started, stopped } from "./specs";
+import { edited, envChange, restarted, scaled, started, stopped, withDefaultOrder } from "./specs";
 
 /** Applies a change to the current spec, so that it undoes nobody else's. */
 export async function describeUpdate(
@@ -27,7 +27,7 @@ export async function describeUpdate(
     kind: "services",
     id: row.ID,
     query: { version: Version.Index, ...query },
-    body: change(Spec),
+    body: withDefaultOrder(change(Spec), Spec),
   };
 }
 

@@ -3,6 +3,7 @@
 import type { ServiceSpec } from "@/api/wire";
 
 const STOPPED_LABEL = "swarm.stopped";
+const START_FIRST = "start-first";
 
 export function scaled(spec: ServiceSpec, replicas: number): ServiceSpec {
   const { [STOPPED_LABEL]: _, ...running } = spec.Labels ?? {};
@@ -52,4 +53,21 @@ export function edited(spec: ServiceSpec, image: string | undefined, env: EnvCha
     : container.Env;
   const ContainerSpec = { ...container, Image: image ?? container.Image, Env };
   return { ...spec, TaskTemplate: { ...spec.TaskTemplate, ContainerSpec } };
+}
+
+const isRoutedWithReservations = ({ Labels = {}, TaskTemplate }: ServiceSpec) =>
+  Object.keys(Labels).some((name) => /^swarm\.route(\.|$)/.test(name)) &&
+  Object.values(TaskTemplate.Resources?.Reservations ?? {}).some(Boolean);
+
+/**
+ * With reservations, a routed service updates start-first only under the client's labels; see
+ * `proto/services/defaultorder.py`. Managers ignore them where two tasks must not overlap.
+ */
+export function withDefaultOrder(spec: ServiceSpec, former: ServiceSpec): ServiceSpec {
+  if (!isRoutedWithReservations(spec) || isRoutedWithReservations(former)) return spec;
+  if (spec.UpdateConfig && spec.UpdateConfig.Order !== START_FIRST) return spec;
+  const Labels = { ...spec.Labels };
+  if (!spec.UpdateConfig) Labels["default.swarm.update-order"] = START_FIRST;
+  if (!spec.RollbackConfig) Labels["default.swarm.rollback-order"] = START_FIRST;
+  return { ...spec, Labels };
 }
