@@ -83,7 +83,7 @@ export function disableTotp(): void {
     danger: true,
     fields: { password: PASSWORD, code: CODE },
     affects: ["Your TOTP key; the password alone then signs you in"],
-    command: () => cli("totp disable", flag("totp", "CODE")),
+    command: ({ code }) => cli("totp disable", flag("totp", code || "CODE")),
     run: async ({ password, code }) => {
       await post("/signin/v1/totp/disable", { Password: password, Code: code });
     },
