@@ -127,7 +127,10 @@ class WireTokenRequest(_Request, frozen=True):
 
 
 class WireToken(_Wire, frozen=True, omit_defaults=True):
-    """An API token or a session. Only the response that creates it has `Token`."""
+    """An API token or a session. Only the response that creates it has `Token`.
+
+    The one with which the request is made has `IsCurrent`.
+    """
 
     i_d: str
     name: str
@@ -138,6 +141,7 @@ class WireToken(_Wire, frozen=True, omit_defaults=True):
     actions: tuple[str, ...]
     collections: tuple[str, ...]
     token: str = ""
+    is_current: bool = False
 
 
 class WireProviderSpec(_Request, frozen=True):

@@ -74,12 +74,18 @@ def test_totp_code_is_asked_for_after_the_password(site, new_tab):
     tab.button("Sign in").click()
     code = tab.page.get_by_label("TOTP code")
     expect(code).to_be_focused()
+    tab.page.get_by_label("User name").fill("somebody")
+    expect(code).to_have_count(0)
+    tab.page.get_by_label("User name").fill("dana")
+    tab.button("Sign in").click()
     code.fill(code_at(secret, step))
     code.press("Enter")
     expect(tab.main.get_by_role("alert")).to_contain_text("has been used already")
     code.fill(code_at(secret, int(time.time() // 30) + 1))
     code.press("Enter")
     tab.wait_for("Application overview")
+    tab.open("/profile")
+    expect(tab.row("(this one)")).to_have_count(1)
 
 
 @pytest.mark.usefixtures("provider")

@@ -19,7 +19,7 @@ from proto.objects import ApiToken
 from proto.world import get_world
 
 
-def _to_json(view: View, row: ApiToken, text: str = "") -> wire.WireToken:
+def _to_json(view: View, row: ApiToken, text: str = "", credential: str = "") -> wire.WireToken:
     account = view.accounts.get(row.account_id)
     return wire.WireToken(
         i_d=row.id,
@@ -31,6 +31,7 @@ def _to_json(view: View, row: ApiToken, text: str = "") -> wire.WireToken:
         actions=row.actions,
         collections=row.collections,
         token=text,
+        is_current=credential == f"token:{row.id}",
     )
 
 
@@ -46,7 +47,7 @@ async def list_all(request: web.Request) -> web.StreamResponse:
     view, creator = backend_of(request).control().view(), creator_of(request)
     visibility_of(request)  # Tokens are filtered by their owner, not by a collection.
     rows = view.tokens if creator.is_admin else view.tokens.find("account_id", creator.account_id)
-    listed = [_to_json(view, row) for row in rows]
+    listed = [_to_json(view, row, credential=creator.credential) for row in rows]
     return json_response(sorted(listed, key=lambda row: (row.account, row.name, row.created_at)))
 
 

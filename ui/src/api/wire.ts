@@ -654,6 +654,7 @@ export interface GitDeployment {
   IsReturning: boolean;
   ReturnedTo: number;
   ReturnError: string;
+  Harms: Record<string, string>;
 }
 
 export interface GitLog {
@@ -683,6 +684,7 @@ export interface GitLog {
   IsReturning: boolean;
   ReturnedTo: number;
   ReturnError: string;
+  Harms: Record<string, string>;
   Log: string;
   LogOffset: number;
 }
@@ -1697,6 +1699,7 @@ export interface Token {
   Actions: string[];
   Collections: string[];
   Token?: string;
+  IsCurrent?: boolean;
 }
 
 export interface TotpKey {

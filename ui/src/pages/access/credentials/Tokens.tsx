@@ -10,7 +10,9 @@ import type { AccountRow } from "../data";
 import { createDenied, createToken, revokeToken } from "./actions";
 import { lifeColumns } from "./columns";
 
-const nameOf = (token: Token) => (token.IsSession ? `Session ${shortId(token.ID)}` : token.Name);
+function nameOf({ ID, Name, IsSession, IsCurrent }: Token): string {
+  return IsSession ? `Session ${shortId(ID)}${IsCurrent ? " (this one)" : ""}` : Name;
+}
 
 function scopeOf({ Actions, Collections }: Token): string {
   const what = Actions.length ? plural(Actions.length, "action") : "All of the account’s actions";
