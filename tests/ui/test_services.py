@@ -173,6 +173,13 @@ def test_terminal_on_a_worker(site, admin):
     expect(admin.main).to_contain_text("Exited with 7")
     admin.main.get_by_label("Shell").select_option("zsh")
     expect(admin.main.locator(".toolbar .badge")).to_have_text(re.compile("Failed|Exited with 12"))
+    admin.main.get_by_label("Shell").select_option("")
+    site.swarm("service", "update", "--force", "shell")
+    tasks = admin.main.get_by_label("Task").locator("option")
+    expect(tasks).to_have_count(2)
+    admin.button("Reconnect").click()
+    expect(admin.main.locator(".toolbar .badge")).to_have_text("Connected")
+    expect(tasks).to_have_count(1)
 
 
 def test_stack_with_files_is_deployed_pruned_and_removed(site, admin):

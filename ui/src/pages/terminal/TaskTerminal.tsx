@@ -23,7 +23,7 @@ export function NoTerminal({ reason }: { reason: string }) {
   );
 }
 
-/** A terminal in one of some tasks. It never moves to another task by itself. */
+/** A terminal in one of some tasks. Only “Reconnect” moves it from an ended task to the next. */
 export function TaskTerminal({ service, tasks }: { service: ServiceRow; tasks: TaskRow[] }) {
   const running = sortBy(tasks.filter(isRunning), taskName);
   const task = tasks.find(({ ID }) => ID === queryParam("task")) ?? running[0];
@@ -36,11 +36,14 @@ export function TaskTerminal({ service, tasks }: { service: ServiceRow; tasks: T
   if (!tasksById.value) return <Loading />;
   if (!task?.ContainerID) return <NoTerminal reason="A terminal needs a running task." />;
   const choices = [...new Set([...running, task])];
+  const successor = running.find((t) => taskName(t) === taskName(task)) ?? running[0];
+  const moveOn = successor && (() => setQueryParam("task", successor.ID));
   return (
     <Terminal
       key={task.ID}
       container={task.ContainerID}
       command={(shell) => cli("exec", task.Slot ? taskName(task) : task.ID, shell)}
+      onReconnect={isRunning(task) ? undefined : moveOn}
       picker={
         <SelectFilter
           label="Task"

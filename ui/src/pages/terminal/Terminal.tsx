@@ -18,9 +18,11 @@ interface Props {
   node?: string;
   command: (shell: string) => string;
   picker?: ComponentChildren;
+  /** Takes the place of reconnecting, when the container has ended. */
+  onReconnect?: () => void;
 }
 
-export function Terminal({ container, node, command, picker }: Props) {
+export function Terminal({ container, node, command, picker, onReconnect }: Props) {
   const element = useRef<HTMLDivElement>(null);
   const shell = SHELLS.find((name) => name === queryParam("shell")) ?? "sh";
   const [attempt, setAttempt] = useState(0);
@@ -54,7 +56,7 @@ export function Terminal({ container, node, command, picker }: Props) {
           />
           {status && <StatusBadge status={status} />}
           <span class="count muted">Shift+Tab leaves the terminal</span>
-          <Button icon={RefreshCw} onClick={() => setAttempt(attempt + 1)}>
+          <Button icon={RefreshCw} onClick={onReconnect ?? (() => setAttempt(attempt + 1))}>
             Reconnect
           </Button>
         </div>
