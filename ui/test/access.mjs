@@ -36,6 +36,7 @@ test("an empty limit is lifted, and zero is a limit", () => {
   assert.deepEqual(quotaChange(changed), { NanoCPUs: -1, Tasks: 0 });
   assert.deepEqual(quotaFlags(changed), ["--quota-cpu", "none", "--quota-tasks", "0"]);
   assert.throws(() => quotaChange({ "quota-tasks": "many" }), /Tasks/);
+  assert.throws(() => quotaChange({ "quota-tasks": "1.5" }), /not a whole number/);
 });
 
 test("collections form a tree", () => {

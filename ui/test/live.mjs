@@ -29,6 +29,9 @@ test("old rows stay until a new snapshot is complete", () => {
 test("a failure is current until its slot runs again", () => {
   assert.deepEqual(currentTasks([FAILED, task("ready")]), [task("ready"), FAILED]);
   assert.deepEqual(currentTasks([FAILED, task("running")]), [task("running")]);
+  // A successor that was given up while it waited for a migration has nothing to stop.
+  const waiting = { ...task("pending"), DesiredState: "shutdown", NodeID: undefined };
+  assert.deepEqual(currentTasks([waiting, task("running")]), [task("running")]);
 });
 
 test("a manager that is not ready does not count for the quorum", () => {

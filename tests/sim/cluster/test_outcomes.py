@@ -233,6 +233,21 @@ def test_failed_migration_is_the_cause_and_a_resumed_rollout_succeeds(shop):
     assert shop.list_deployments()[0] == "deployed 2 yes"
 
 
+def test_state_is_the_present_one_while_an_alert_waits_to_be_resolved(shop):
+    """A rollback ends "Failing" as soon as its task runs."""
+
+    def read_state():
+        return {row["Service"]: row["State"] for row in shop.cluster.list("n1", "ps -p shop")}
+
+    assert shop.deploy(worker={"image": "crash:1", "volumes": ["files:/files"]}).code == 1
+    shop.cluster.wait(90)
+    assert read_state()["worker"] == "Failing"
+    shop.cluster.require("n1", "stack rollback --accept leave-data shop")
+    shop.cluster.wait(3)
+    assert shop.cluster.list("n1", "alert ls")
+    assert read_state()["worker"] in {"Updating", "Running"}
+
+
 def test_wait_ends_if_no_node_takes_a_new_service(shop):
     """After the time that a task of an update may take."""
     deploy = {"placement": {"constraints": ["node.labels.gpu==1"]}}

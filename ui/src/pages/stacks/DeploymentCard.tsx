@@ -36,8 +36,10 @@ interface Props {
   live: number | undefined;
 }
 
-function Failure({ failure, mayRead }: { failure: RolloutFailure; mayRead: boolean }) {
+function Failure(props: { failure: RolloutFailure; isOver: boolean; mayRead: boolean }) {
+  const { failure, isOver, mayRead } = props;
   const { Service, Cause, Message, TaskID, TaskError, Node, RolledBack } = failure;
+  if (isOver) return <p class="muted">{Service} failed at first, and has recovered.</p>;
   return (
     <Notice tone="bad" title={`${Service} ${CAUSES[Cause] ?? "has failed"}`}>
       <p>
@@ -70,6 +72,7 @@ export function DeploymentCard({ stack, entry, deployment, source, owner, isNewe
         <Failure
           key={failure.ServiceID}
           failure={failure}
+          isOver={Outcome === "succeeded"}
           mayRead={!denied("service.logs", owner)}
         />
       ))}
@@ -101,7 +104,7 @@ export function DeploymentCard({ stack, entry, deployment, source, owner, isNewe
               denied={denied("stack.deploy", owner)}
               onClick={() => redeploy(source)}
             >
-              Try again
+              {Object.keys(deployment.Harms ?? {}).length ? "Deploy anyway" : "Try again"}
             </Button>
           )}
           <Button
