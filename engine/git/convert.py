@@ -54,6 +54,7 @@ def convert_deployment(row: GitDeployment, failed: frozenset[int]) -> WireGitDep
         opened_ports=row.opened_ports,
         files=row.files,
         mounts=row.mounts,
+        harms=dict(row.harms),
     )
 
 

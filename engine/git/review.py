@@ -114,7 +114,7 @@ async def review(request: web.Request) -> web.StreamResponse:
             deploy_key=credentials.public_key,
             host_keys=list_fingerprints(credentials.known_hosts),
             problems=list(dict.fromkeys(map(clean, found.problems))),
-            warnings=list(dict.fromkeys(map(clean, found.warnings))),
+            warnings=list(dict.fromkeys(map(clean, [*rehearsal.warnings, *found.warnings]))),
         )
     )
 

@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
 import msgspec
 from aiohttp import web
 
+from engine.convert.consequences import read_consent
 from engine.gate.call import principal_of
 from engine.gate.rights import rights_of
 from engine.gate.state import transact
@@ -52,7 +55,9 @@ async def list_sources(request: web.Request) -> web.StreamResponse:
     )
 
 
-async def _describe(request: web.Request, action: str) -> web.StreamResponse:
+async def _describe(
+    request: web.Request, action: str, warnings: Sequence[str] = ()
+) -> web.StreamResponse:
     view, stack = backend_of(request).control().view(), get_stack_name(request)
     source, rights = settings.find_source(view, stack, action), rights_of(request)
     wire = convert_source(view, source)
@@ -66,6 +71,7 @@ async def _describe(request: web.Request, action: str) -> web.StreamResponse:
     return json_response(
         msgspec.structs.replace(
             wire,
+            warnings=[*warnings, *wire.warnings],
             webhook_secret=source.webhook_secret if may_deploy else "",
             # Deployments by hand may have pushed the commit's revision out of the history.
             has_drift=bool(drift or (source.revision and revision is None)),
@@ -86,9 +92,11 @@ async def follow(request: web.Request) -> web.StreamResponse:
     rng = get_world().secure_rng
     keys, owner = request.app[SHARED].get(PendingKeys), name_owner(request, stack, change)
     change, pair = await keys.prepare(owner, change)
-    await transact(request, lambda tx: settings.follow(tx, stack, change, rng, lambda: pair))
+    warnings = await transact(
+        request, lambda tx: settings.follow(tx, stack, change, rng, lambda: pair)
+    )
     keys.forget(owner)
-    return await _describe(request, "stack.deploy")
+    return await _describe(request, "stack.deploy", warnings)
 
 
 async def unfollow(request: web.Request) -> web.StreamResponse:
@@ -105,7 +113,10 @@ async def unfollow(request: web.Request) -> web.StreamResponse:
 async def redeploy(request: web.Request) -> web.StreamResponse:
     """Ask for a deployment of the newest commit."""
     stack, is_forced = get_stack_name(request), flag(request, "force")
-    await transact(request, lambda tx: settings.redeploy(tx, stack, is_forced=is_forced))
+    accepted = read_consent(request.query).accepted
+    await transact(
+        request, lambda tx: settings.redeploy(tx, stack, is_forced=is_forced, accepted=accepted)
+    )
     return await _describe(request, "stack.deploy")
 
 

@@ -203,12 +203,16 @@ ROUTES = (
         *("stack.deploy", ANY_STACK),
         place=Place.LEADER,
         retry=Kind.ONCE,
+        audited_query=("accept",),
         audit_details=lambda request, _body: {
             "git": "redeploy --force" if flag(request, "force") else "redeploy"
         },
         doc=Doc(
             "Have the newest commit built and deployed again.",
-            query={"force": "With 1, despite a missing file or variable, or a new mode."},
+            query={
+                "force": "With 1, despite a missing file or variable, or a new mode.",
+                "accept": "The harms for which the last commit was refused, separated by commas.",
+            },
             response=WireSource,
         ),
     ),

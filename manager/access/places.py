@@ -218,8 +218,13 @@ def find_former_collection(view: View, rights: Rights, stack: str) -> str:
     Raises:
         PreconditionError: several collections have them, and none is the caller's default.
     """
-    variables = (row for row in view.table(StackVariables) if row.id.split(" ")[1] == stack)
-    for found in (list_volume_collections(view, stack), {row.collection for row in variables}):
+    variables = {
+        row.collection
+        for row in view.table(StackVariables)
+        if row.id.split(" ")[1] == stack
+        if not row.secrets or rights.allows("secret.use", row.collection)
+    }
+    for found in (list_volume_collections(view, stack), variables):
         paths = [
             path
             for path in sorted(found)

@@ -194,6 +194,16 @@ def check_deployment_place(view: View, stack: str) -> None:
             _refuse_private(view, caller.rights, stack, path)
 
 
+def describe_former_place(view: View, stack: str) -> list[str]:
+    """Say so if a new stack goes unasked to another collection than the caller's default."""
+    caller = caller_of(view)
+    if caller is None or caller.requested or stack_collections(view, stack):
+        return []
+    former = find_former_collection(view, caller.rights, stack)
+    note = f"stack {stack} goes to collection {former}, which has its volumes or variables"
+    return [] if former in {"", caller.rights.default_collection} else [note]
+
+
 def finish_admission(tx: Transaction) -> None:
     """Check a transaction as a whole, and create the private collections that it uses first.
 

@@ -76,6 +76,7 @@ class CommitSteps:
             replace(
                 source,
                 assigns_hosts=False,
+                accepted=(),
                 deployed_commit=row.commit,
                 revision=revision,
                 fingerprint=self._result.fingerprint,

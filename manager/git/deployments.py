@@ -31,6 +31,7 @@ from proto.deployments.gitwire import (
     UNCHANGED,
     JobOutcome,
 )
+from proto.levels import FEATURE_LEVEL
 from proto.objects import GitDeployment, NodeState, StackSource
 
 SOURCES_MAX = 1_000
@@ -81,9 +82,14 @@ def start_if_due(tx: Transaction, stack: str, commit: str) -> None:
         source = replace(source, retries=source.retries + 1)
     else:
         source = replace(source, retries=0, pushed_at=tx.now)
-    tx.update(replace(source, commit=commit, pending=""))
+    tx.update(replace(_with_commit(source, commit), pending=""))
     cancel_deployment(tx, stack, "a newer deployment has replaced it")
     add_deployment(tx, stack, commit, cause)
+
+
+def _with_commit(source: StackSource, commit: str) -> StackSource:
+    """Consent to one commit's harm does not pass to another."""
+    return source if commit == source.commit else replace(source, commit=commit, accepted=())
 
 
 def choose_turns(view: View, count: int) -> list[tuple[StackSource, GitDeployment]]:
@@ -110,7 +116,7 @@ def record_progress(tx: Transaction, row_id: str, progress: Progress) -> None:
     if (commit := progress.commit) is not None:
         source = get_source(tx, row.stack)
         if source is not None and row.state == RUNNING:
-            tx.update(replace(source, commit=commit.id))
+            tx.update(_with_commit(source, commit.id))
         row = replace(row, commit=commit.id, author=commit.author, subject=commit.subject)
     if progress.log:
         row = replace(row, log=zlib.compress(progress.log.encode()), log_offset=progress.offset)
@@ -144,7 +150,9 @@ def finish(
         tx.update(replace(source, deployed_commit=row.commit, images=outcome.unchanged.images))
     elif row.state == RUNNING:
         error = outcome.error[-ERROR_CHARACTERS_MAX:] or "it has ended without a result"
-        row = replace(row, state=FAILED, error=error)
+        harms = outcome.harms.items() if tx.feature_level == FEATURE_LEVEL else ()
+        shortened = {harm: text[:ERROR_CHARACTERS_MAX] for harm, text in harms}
+        row = replace(row, state=FAILED, error=error, harms=shortened)
         if is_temporary and source.retries < RETRIES_MAX:
             tx.update(replace(source, pending=source.pending or RETRY))
     row = replace(

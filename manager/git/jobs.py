@@ -6,6 +6,7 @@ from typing import NamedTuple
 
 from manager.access.actions import HOST_ACCESS
 from manager.access.resolve import checked_account, rights_of_account
+from manager.control.stacks.projects import find_project
 from manager.control.stacks.variables import get_variables
 from manager.git.previews import has_compose_meaning, list_hosts
 from manager.git.specs import format_ref
@@ -70,7 +71,9 @@ def create_job(
     revisions = revisions_of(view, source.id)
     # After a change by hand, both the running revision and that of the last commit count.
     last = [row for row in revisions if row.number in {revisions[0].number, source.revision}]
-    files = (decode_state(row.data).compose_files for row in last)
+    # The name of a pasted file says nothing about a repository.
+    named = (row for row in last if row.project is None or row.project.origin)
+    files = (decode_state(row.data).compose_files for row in named)
     origin = name_repository(spec.url, spec.directory)
     return CommitJob(
         stack=source.id,
@@ -91,5 +94,6 @@ def create_job(
         last_files=next((dict(found) for found in files if found), {}),
         last_variables=tuple(sorted({name for row in last for name in row.variables})),
         is_forced=is_forced,
+        is_confirmed=is_forced or bool(source.parent) or find_project(view, source.id) is not None,
         origin=origin if has_compose_meaning(view, source) else "",
     )

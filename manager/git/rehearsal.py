@@ -30,6 +30,7 @@ class Rehearsal(NamedTuple):
     now: float
     source: StackSource
     row_id: str
+    warnings: list[str]
 
     def create_job(self, root: str) -> CommitJob:
         """Return the job that describes a checkout. It has no secret's value, and no socket."""
@@ -54,11 +55,11 @@ def rehearse_follow(
     tx = Transaction(parent, parent.now)
     if asked.variables:
         change_variables(tx, stack, VariablesChange(set=asked.variables))
-    settings.follow(tx, stack, asked.source, rng, create_key)
+    warnings = settings.follow(tx, stack, asked.source, rng, create_key)
     finish_admission(tx)
     source, row = get_source(tx, stack), add_deployment(tx, stack, "", FOLLOW)
     assert source is not None
     view = tx.to_view()
     rights = rights_of_account(view, checked_account(view, source.account_id, tx.now), is_task=True)
     caller = Caller(lambda: rights, source.collection)
-    return Rehearsal(View(view.version, view.tables, caller), tx.now, source, row.id)
+    return Rehearsal(View(view.version, view.tables, caller), tx.now, source, row.id, warnings)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import random
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 
 import msgspec
 
@@ -16,7 +16,12 @@ from manager.access.places import (
 )
 from manager.access.resolve import rights_of_account
 from manager.control.access.lookup import refuse_full
-from manager.control.admission import check_deployment_place, knows_stack, require_on_stack
+from manager.control.admission import (
+    check_deployment_place,
+    describe_former_place,
+    knows_stack,
+    require_on_stack,
+)
 from manager.control.stacks.holders import require_source_rights
 from manager.control.stacks.rollouts import check_on_failure
 from manager.control.stacks.variables import STACKS_COLLECTION, get_variables, move_variables
@@ -64,15 +69,17 @@ def follow(
     change: FollowChange,
     rng: SecureRandom,
     create_key: Callable[[], KeyPair],
-) -> None:
-    """Let a stack follow a repository, or change how; `create_key` returns a private key first.
+) -> list[str]:
+    """Let a stack follow a repository, or change how, and return the warnings.
+
+    `create_key` returns a private key first.
 
     Raises:
         SwarmError: a setting is invalid, or the caller lacks a right of the stack's account.
     """
     require_on_stack(tx, stack, "stack.deploy")
     check_deployment_place(tx, stack)
-    old = get_source(tx, stack)
+    old, warnings = get_source(tx, stack), describe_former_place(tx, stack)
     if old is not None and old.parent:
         raise PreconditionError(f"stack {stack} is a preview: change stack {old.parent} instead")
     spec = apply_change(SourceSpec() if old is None else old.spec, change)
@@ -91,7 +98,7 @@ def follow(
         source = replace(source, expired={}, waiting=(), failing_since=0.0)
     is_due = _list_inputs(source) != _list_inputs(old) or source.is_stopped
     if is_due:
-        source = replace(source, pending=FOLLOW, assigns_hosts=rights_in(tx).is_admin)
+        source = replace(source, pending=FOLLOW, accepted=(), assigns_hosts=rights_in(tx).is_admin)
     if rights_in(tx).is_admin:
         accounts.assign_free_hosts(tx, (spec.host, spec.preview_domain), stack, source.collection)
     tx.update(replace(source, is_stopped=False))
@@ -102,6 +109,7 @@ def follow(
             previews.end_preview(tx, preview)
     statuses.retry_failed(tx, stack)
     wake(tx, stack, clears_error=True)
+    return warnings
 
 
 def _get_requested(view: View) -> str:
@@ -199,15 +207,23 @@ def unfollow(tx: Transaction, stack: str) -> None:
     delete_source(tx, stack)
 
 
-def redeploy(tx: Transaction, stack: str, *, is_forced: bool = False) -> None:
-    """Have the newest commit built and deployed, even if nothing has changed."""
+def redeploy(
+    tx: Transaction, stack: str, *, is_forced: bool = False, accepted: Collection[str] = ()
+) -> None:
+    """Have the newest commit built and deployed, even if nothing has changed.
+
+    `accepted` holds only for the commit that was tried last. It adds to what was accepted for that
+    before, since some harm is found only after the build.
+    """
     source = find_source(tx, stack, "stack.deploy")
     require_source_rights(tx, source)
     if source.ending_since:
         raise PreconditionError(f"preview {stack} is being removed: push to its branch instead")
     if not is_forced:
         _refuse_undone_rollback(tx, source)
-    tx.update(replace(source, pending=FORCE if is_forced else REDEPLOY, is_stopped=False))
+    harms = tuple(sorted(map(str, {*accepted, *source.accepted}))) if accepted else ()
+    pending = FORCE if is_forced else REDEPLOY
+    tx.update(replace(source, pending=pending, accepted=harms, is_stopped=False))
     wake(tx, source.parent or stack, clears_error=True)
 
 

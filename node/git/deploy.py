@@ -56,6 +56,7 @@ def deploy_commit(
     if not loaded.manifest["services"]:
         raise LoadError(list(loaded.problems))
     loaded = loaded._replace(problems=(*loaded.problems, *find_missing_inputs(job, builds)))
+    accept_harms(console, job.accepted)
     if job.is_forced:
         accept_harms(console, [Harm.UNSET_VARIABLE])
     warn = partial(notes.warn, console)

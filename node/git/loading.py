@@ -259,7 +259,7 @@ def read_commit(
             *(console, job.stack, loaded),
             origin=job.origin,
             root=job.root,
-            is_confirmed=job.is_forced or job.is_preview,
+            is_confirmed=job.is_confirmed,
             stored=job.review.project if job.review else None,
         )
         assert loaded.project is not None

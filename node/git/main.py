@@ -28,6 +28,16 @@ def _is_temporary(error: BaseException | None) -> bool:
     return is_away or isinstance(error, UnreachableError) or _is_temporary(error.__cause__)
 
 
+def _find_harms(error: BaseException | None) -> dict[str, str]:
+    """Return the consequences that an error, or one of its causes, names."""
+    if not isinstance(error, DaemonError):
+        return {} if error is None else _find_harms(error.__cause__)
+    found = dict[str, list[str]]()
+    for row in error.consequences:
+        found.setdefault(row["Harm"], []).append(row["Message"])
+    return {harm: "\n".join(messages) for harm, messages in found.items()}
+
+
 def main() -> None:
     """Carry out one job; without one, the leader has given up before it had a checkout."""
     if not (data := sys.stdin.buffer.read()):
@@ -50,7 +60,9 @@ def main() -> None:
     except (SwarmError, OSError) as error:
         text = reason_of(error).replace("Error response from daemon: ", "")
         text = text.encode(errors="replace").decode()
-        outcome = JobOutcome(error=text, is_temporary=_is_temporary(error))
+        outcome = JobOutcome(
+            error=text, is_temporary=_is_temporary(error), harms=_find_harms(error)
+        )
     warnings, files, mounts = (
         tuple(text.encode(errors="replace").decode() for text in texts)
         for texts in (notes.warnings, notes.files, notes.mounts)

@@ -150,6 +150,7 @@ class WireGitDeployment(_Wire, frozen=True, kw_only=True):
     revision to which its failure has taken the stack; with `IsReturning`, that is still to come.
     `LeftVolumes` are those that the stack no longer mounts; they keep their data. `Files` are the
     compose files that were read, and `Mounts` says what became of each mounted path.
+    `Harms` has the reasons for refusing a commit, by the words that `redeploy` accepts.
     """
 
     id: int = msgspec.field(name="ID")
@@ -178,6 +179,7 @@ class WireGitDeployment(_Wire, frozen=True, kw_only=True):
     is_returning: bool = False
     returned_to: int = 0
     return_error: str = ""
+    harms: dict[str, str] = {}
 
 
 class WireGitLog(WireGitDeployment, frozen=True, kw_only=True):
@@ -320,6 +322,9 @@ class CommitJob(msgspec.Struct, frozen=True, kw_only=True):
         last_files: the compose files from which the stack was deployed, by name.
         last_variables: the names of the variables that had values then.
         is_forced: whether the commit is deployed even if it lacks those.
+        is_confirmed: whether it takes the stack over. Only a switch to Compose mode is asked about,
+            since a user has named both the stack and the repository.
+        accepted: the harm that it may do.
         origin: the project's, if the stack has Compose's meaning; otherwise "".
         review: with it, the checkout is only described.
     """
@@ -342,6 +347,8 @@ class CommitJob(msgspec.Struct, frozen=True, kw_only=True):
     last_files: dict[str, str] = {}
     last_variables: tuple[str, ...] = ()
     is_forced: bool = False
+    is_confirmed: bool = False
+    accepted: tuple[str, ...] = ()
     origin: str = ""
     review: ReviewFacts | None = None
 
@@ -357,6 +364,7 @@ class JobOutcome(msgspec.Struct, frozen=True, kw_only=True):
     Attributes:
         trial: after a review, the request for a dry run, if the files amount to one.
         is_temporary: whether the error says nothing about the commit, which is then tried again.
+        harms: the consequences for which the leader has refused the commit, by their kinds.
     """
 
     error: str = ""
@@ -367,3 +375,4 @@ class JobOutcome(msgspec.Struct, frozen=True, kw_only=True):
     review: WireReview | None = None
     trial: dict[str, Any] | None = None
     is_temporary: bool = False
+    harms: dict[str, str] = {}

@@ -91,6 +91,7 @@ class StackSource(Stored, frozen=True):
         error: why the last poll has failed, as all have since `failing_since`.
         expired: the branches whose previews were removed, with their commits at that time.
         waiting: the branches that have no preview because of the limit, or a taken name.
+        accepted: the harm that a user has accepted for `commit`, until that is deployed.
     """
 
     id: str
@@ -120,6 +121,7 @@ class StackSource(Stored, frozen=True):
     failing_since: float = 0.0
     expired: Mapping[str, str] = {}
     waiting: tuple[str, ...] = ()
+    accepted: tuple[str, ...] = ()
 
     @override
     def __repr__(self) -> str:
@@ -172,6 +174,7 @@ class GitDeployment(Stored, frozen=True):
         user, restores: who has asked for one that is not a commit's; the revision of a rollback.
         reported: the last status of the commit that the forge has taken, or has refused for good.
         report_error: why the last attempt to report one has failed.
+        harms: the consequences for which the commit was refused, by their kinds.
     """
 
     id: str
@@ -201,6 +204,7 @@ class GitDeployment(Stored, frozen=True):
     restores: int = 0
     reported: str = ""
     report_error: str = ""
+    harms: Mapping[str, str] = {}
 
 
 class PolledTag(Stored, frozen=True):

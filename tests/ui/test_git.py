@@ -207,6 +207,7 @@ def test_a_member_gets_a_deploy_key_and_follows_another_address(site, server, ne
     assert alice.act("Stop following") == "swarm stack unfollow notes"
     expect(alice.main).to_contain_text("This stack follows no repository")
     assert "1/1" in site.swarm("service", "ls", "--filter", "name=notes_app")
+    site.swarm("stack", "rm", "--detach=false", "notes")  # A later test takes this name.
 
 
 def test_refused_commit_is_forced_and_its_result_is_listed(admin, site, server):
@@ -218,9 +219,98 @@ def test_refused_commit_is_forced_and_its_result_is_listed(admin, site, server):
     repository.commit({})
     admin.open("/stacks/moved/deployments")
     expect(admin.main).to_contain_text("this commit has no compose file")
-    force = {"Even if it replaces another project, or a file or variable is missing": True}
+    force = {"Even if a file or variable is missing": True}
     assert admin.act("Deploy again", force) == "swarm stack redeploy --force moved"
     expect(admin.main).to_contain_text("Removed services: moved_db")
+
+
+PASTED = """\
+services:
+  web:
+    image: {image}
+    environment: {{TITLE: "${{TITLE:?}}", KEY: "${{KEY:?}}"}}
+    volumes: ["data:/data"]
+volumes: {{data: }}
+"""
+
+
+def prepare_site(site, user, image, host):
+    """Import a web server's image. A restricted user is created, and gets it and a host."""
+    site.swarm("proxy", "enable")
+    make_rootfs_tar(archive := site.cluster.lab.data / "docs.tar")
+    command = 'CMD ["httpd", "-f", "-p", "80"]'
+    site.swarm("image", "import", "-c", command, "-c", "STOPSIGNAL KILL", str(archive), image)
+    if user != "admin":
+        site.add_user(user)
+        site.swarm("domain", "assign", host, f"/Shared/Private/{user}")
+        site.swarm("image", "move", "--collection", f"/Shared/Private/{user}", image)
+
+
+@pytest.mark.parametrize("user", ["admin", "mia"])
+def test_an_application_keeps_its_data_when_its_source_changes(site, server, admin, new_tab, user):
+    """It is pasted, follows git, has a refused commit, and is created again from either source."""
+    name, host = f"docs-{user}", f"{user}.test"
+    prepare_site(site, user, name, host)
+    tab = admin if user == "admin" else signed_in(new_tab, user)
+    repository, pasted = create_site(server, name), PASTED.format(image=name)
+    built = pasted.replace(f"image: {name}", "build: .")
+    repository.commit({"docker-compose.yml": built}, message="From git")
+
+    def paste(who, values):
+        fill_application(
+            who, "Compose file", {"Application name": name, "Host name": host} | values
+        )
+        who.write_compose(pasted)
+        who.button("Review and create").click()
+
+    def run(script):
+        expect(step(tab, "Last deployment")).to_contain_text("Succeeded")
+        expect(step(tab, "Address")).to_contain_text(re.compile(f"Live.*{host}"))
+        return site.swarm("exec", f"{name}_web.1", "sh", "-c", script)
+
+    def check_and_remove():
+        assert run("echo $TITLE $KEY; cat /data/row") == kept
+        tab.act("Remove")
+        tab.wait_for("Application overview")
+
+    paste(tab, {"Variables": "TITLE=Tea", "Secret's name": "KEY"})
+    tab.submit()
+    kept = run("echo $TITLE $KEY; echo row | tee /data/row")
+    fill_application(tab, "Image", {"Image": name, "Application name": "other", "Host name": host})
+    tab.button("Review and create").click()
+    expect(tab.main.get_by_role("alert")).to_contain_text(host)
+    fill_application(tab, "Git repository", {"Repository": repository.url})
+    tab.button("Review and create").click()
+    expect(tab.dialog).to_contain_text(re.compile(f"problems.*other_web: route {host}"))
+
+    tab.open(f"/stacks/{name}/git")
+    tab.act("Follow a repository", {"Repository": repository.url, "Check every": "1s"})
+    expect(tab.row("From git")).to_contain_text("Succeeded")
+    assert run("echo $TITLE $KEY; cat /data/row") == kept
+
+    repository.commit({"docker-compose.yml": built.replace('"data:/data"', "")}, message="Unmount")
+    expect(tab.row("Unmount")).to_contain_text("Failed")
+    tab.button("Deploy anyway").click()
+    expect(tab.dialog).to_contain_text(f"{name}_data")
+    assert tab.accept() == f"swarm stack redeploy {name} --accept leave-data"
+    expect(tab.main).to_contain_text(f"left behind: {name}_data")
+    repository.commit({"docker-compose.yml": built}, message="Mount")
+    expect(tab.row(re.compile(r"\bMount|\dMount"))).to_contain_text("Succeeded")
+    check_and_remove()
+
+    site.add_user(stranger := f"no-{user}")
+    paste(
+        stranger := signed_in(new_tab, stranger), {"Variables": "TITLE=a\nKEY=b", "Host name": ""}
+    )
+    expect(stranger.main.get_by_role("alert")).to_contain_text(f"name {name}_data is taken")
+
+    paste(tab, {})
+    expect(tab.dialog).to_contain_text("KEY, TITLE")
+    tab.submit()
+    check_and_remove()
+    fill_application(tab, "Git repository", {"Repository": repository.url, "Host name": host})
+    tab.act("Review and create")
+    check_and_remove()
 
 
 NOTES = """\

@@ -11,6 +11,7 @@ from cli.commands.git.deployments import format_notes, print_log
 from cli.commands.images.repo import ago
 from cli.commands.stacks.objects import checked_name, stack_path
 from cli.commands.stacks.stack import ON_FAILURE
+from cli.consent import with_consent
 from cli.errors import CommandError
 from cli.files.contentfile import given_text
 from cli.formats.deployment import describe_result
@@ -214,5 +215,5 @@ FOLLOW = with_collection(
     )
 )
 UNFOLLOW = Spec(_unfollow, (), "STACK [STACK...]", least=1, most=None)
-REDEPLOY = Spec(_redeploy, (_DETACH, _FORCE), "[OPTIONS] STACK", least=1, most=1)
+REDEPLOY = with_consent(Spec(_redeploy, (_DETACH, _FORCE), "[OPTIONS] STACK", least=1, most=1))
 SOURCE = Spec(_show, (common.FORMAT,), "[OPTIONS] [STACK]", most=1)

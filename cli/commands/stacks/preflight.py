@@ -71,7 +71,7 @@ def check_before_build(  # noqa: PLR0917 -- those of `deployment_request`, and t
         LoadError: with the problems of the files, and those that the leader finds in the rest.
     """
     problems = list_problems(loaded, conversion)
-    plan = None
+    plan = refusal = None
     try:
         body = build_trial(flags, stack, loaded, conversion, builds)
         plan = request_plan(console, flags, stack, body)
@@ -82,6 +82,7 @@ def check_before_build(  # noqa: PLR0917 -- those of `deployment_request`, and t
             raise
         first, *lines = error.reason.split("\n  ")
         problems += lines or [first]
+        refusal = error
     if problems:
-        raise LoadError(list(dict.fromkeys(problems)), loaded.manifest)
+        raise LoadError(list(dict.fromkeys(problems)), loaded.manifest) from refusal
     return plan

@@ -176,7 +176,9 @@ def _describe_remedy(change: Change, obstacles: list[Consequence]) -> str:
     whom = f"service{'s' * (len(names) > 1)} {some_of(names)}" if names else "a service"
     label = f"give {whom} the label {ACCEPT_LABEL}={words}"
     if client is Client.COMMIT:
-        return f"{label}, under deploy.labels in the compose file"
+        stack = change.deployment.stack if change.deployment else "STACK"
+        command = f"swarm stack redeploy {flag} {stack}"
+        return f"run {command}, or {label}, under deploy.labels in the compose file"
     if client is Client.DOCKER:
         return f"{label} (--label or --label-add, or deploy.labels in a compose file)"
     return f"run the swarm command with {flag}, or {label} (deploy.labels in a compose file)"

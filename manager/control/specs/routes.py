@@ -17,10 +17,11 @@ from manager.proxy.table import Claim, claims_of, conflict, content_of, fits_pag
 from manager.store import View
 from manager.store.git_sources import find_preview_of
 from manager.store.services.route_files import find_route_file
+from proto.access.collections import ROOT
 from proto.errors import DeniedError, InvalidError, PreconditionError
 from proto.ids import ServiceID
 from proto.levels import FEATURE_LEVEL
-from proto.objects import Config, File, Service, ServiceSpec, ownership_of
+from proto.objects import Config, File, Service, ServiceSpec, StackSource, ownership_of
 from proto.parsing.names import NAMESPACE_LABEL
 from proto.routing.routes import PAGE_BYTES_MAX, Route, read_routes, route_labels
 from proto.text import quoted
@@ -191,6 +192,15 @@ def _certificate_problems(view: View, spec: ServiceSpec | None) -> set[str]:
     return problems
 
 
+def _is_given_by_follow(view: View, spec: ServiceSpec, host: str) -> bool:
+    """An administrator's `stack follow` gives free hosts, but can assign none to `/`."""
+    source = view.table(StackSource).get(spec.labels.get(NAMESPACE_LABEL, ""))
+    if source is None or source.account_id != rights_in(view).account_id:
+        return False
+    is_free = domains.assignment_of(view, host) is None
+    return source.assigns_hosts and source.collection == ROOT and is_free
+
+
 def _check_rights(view: View, spec: ServiceSpec, former: ServiceSpec | None) -> None:
     rights, collection = rights_in(view), ownership_of(spec.task).collection
     if rights.is_admin:
@@ -199,7 +209,8 @@ def _check_rights(view: View, spec: ServiceSpec, former: ServiceSpec | None) -> 
     had = {route.name: route for route in _routes(former)} if stays else {}
     for route in _routes(spec):
         before = had.get(route.name)
-        if before is None and (reason := domains.user_refusal(view, route.host, collection)):
+        is_allowed = before is not None or _is_given_by_follow(view, spec, route.host)
+        if not is_allowed and (reason := domains.user_refusal(view, route.host, collection)):
             raise DeniedError(f"route {route.name}: {reason}")
         for name in route.options.secrets:
             secret = secret_of(view, spec, name)

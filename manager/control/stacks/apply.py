@@ -183,10 +183,8 @@ class _Application:
         # Only now, since a route may move from one service of the stack to another.
         for spec, former in self._routed:
             self._attempt("service", spec.name, self._check_routes, spec, former)
-        is_new_project = deployment.project and not own
-        self._problems += dict.fromkeys(
-            find_stranded_volumes(tx, self._stack) if is_new_project else ()
-        )
+        if not own:
+            self._problems += dict.fromkeys(find_stranded_volumes(tx, deployment))
         followers = self._update_other_users(names)
         refuse(self._stack, self._problems, is_denied=self._is_denied)
         for service in sorted(tx.services.find("stack", self._stack), key=lambda s: s.spec.name):

@@ -10,9 +10,10 @@ from typing import TYPE_CHECKING, NamedTuple
 from msgspec.structs import replace
 
 from manager.access.caller import caller_of
-from manager.access.places import find_former_collection, is_foreign_private, stack_collections
+from manager.access.places import is_foreign_private, stack_collections
 from manager.control.admission import (
     check_deployment_place,
+    describe_former_place,
     finish_admission,
     knows_stack,
     require_on_stack,
@@ -298,12 +299,8 @@ def _place_stack(tx: Transaction, stack: str, review: Review | None) -> list[str
     """Move a stack whose deployment names another collection; say where a new one goes unasked."""
     check_deployment_place(tx, stack)
     caller, present = caller_of(tx), stack_collections(tx, stack)
-    if caller is None:
-        return []
-    if not caller.requested:
-        former = "" if present else find_former_collection(tx, caller.rights, stack)
-        note = f"stack {stack} goes to collection {former}, which has its volumes or variables"
-        return [] if former in {"", caller.rights.default_collection} else [note]
+    if caller is None or not caller.requested:
+        return describe_former_place(tx, stack)
     target = parse_collection(caller.requested)
     if set(present) <= {target}:
         return []

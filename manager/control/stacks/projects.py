@@ -52,6 +52,7 @@ from proto.objects import (
 from proto.states import TaskState
 from proto.volumes.anonymous import ORIGIN_LABEL
 from proto.volumes.copies import find_family, is_copy, name_place
+from scheduler.filters import may_use_node
 
 
 class Verdict(NamedTuple):
@@ -328,17 +329,24 @@ def _find_left_data(view: View, deployment: Deployment) -> Iterator[str]:
                 )
 
 
-def find_stranded_volumes(view: View, stack: str) -> Iterator[str]:
-    """Yield the data that a new stack would miss, as its predecessor had another collection."""
-    rights = rights_in(view)
+def find_stranded_volumes(view: View, deployment: Deployment) -> Iterator[str]:
+    """Yield the data that a new stack would miss, as its predecessor had another collection.
+
+    A caller who may not see a volume learns only what its node would say to the first task.
+    """
+    rights, stack = rights_in(view), deployment.stack
     for service in sorted(view.services.find("stack", stack), key=lambda row: row.spec.name):
         ownership = ownership_of(service.spec.task)
         for mount in service.spec.task.container.mounts:
             name = expand_for_slot(mount.source, service.spec, service.id, 1)
             rows = [row for row in list_named(view, name) if row.content not in NO_DATA]
+            if not name.startswith(f"{stack}_") or any(belongs_to(r, ownership) for r in rows):
+                continue
             shown = [row for row in rows if rights.knows("volume", row.collection)]
-            is_own = name.startswith(f"{stack}_")
-            if is_own and shown and not any(belongs_to(row, ownership) for row in rows):
+            nodes = filter(None, (view.nodes.get(row.node_id) for row in rows))
+            if not shown and any(may_use_node(service.spec.task, node) for node in nodes):
+                yield f"the volume name {name} is taken: choose another name for the stack"
+            elif shown and deployment.project:
                 yield (
                     f"volume {name} has its data in {shown[0].collection}, but the stack "
                     f"would be in {ownership.collection}: deploy with --collection "

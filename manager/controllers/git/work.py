@@ -9,6 +9,7 @@ from functools import partial
 from pathlib import Path
 
 import structlog
+from msgspec.structs import replace
 
 from manager.controllers.context import Context
 from manager.controllers.git import repository
@@ -105,6 +106,7 @@ async def deploy(context: Context, source: StackSource, row: GitDeployment) -> N
         warnings=tuple(map(output.clean, outcome.warnings)),
         files=tuple(map(output.clean, outcome.files)),
         mounts=tuple(map(output.clean, outcome.mounts)),
+        harms={harm: output.clean(text) for harm, text in outcome.harms.items()},
     )
 
     def finish(tx: Transaction) -> None:
@@ -133,7 +135,9 @@ async def _fetch_and_run(
         cache = LfsCache(caches / _name_cache(source), shared)
         output.note_commit(await repository.check_out(remote, root, cache=cache))
         await store.update(lambda tx: deployments.record_progress(tx, row.id, output.progress))
-        return await run_job(process, job, output)
+        # Only now is it known that the checkout has the commit whose harm was accepted.
+        accepted = (get_source(store.view(), source.id) or source).accepted
+        return await run_job(process, replace(job, accepted=accepted), output)
 
 
 async def _keep_saving(store: Store, row_id: str, output: Log) -> None:

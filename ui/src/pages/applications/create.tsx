@@ -1,10 +1,11 @@
 // Checks a new application, and opens the dialog that creates it.
 
 import { get, post } from "@/api/client";
-import type { Problem, Review, TemplateProject, Variable } from "@/api/wire";
+import type { Deployment, Plan, Problem, Review, TemplateProject, Variable } from "@/api/wire";
 import { openAction } from "@/components/action";
 import { Facts } from "@/components/Card";
 import { Code } from "@/components/Code";
+import { encodeText } from "@/lib/base64";
 import { cli, flag } from "@/lib/command";
 import { changedValues, checked } from "@/lib/edits";
 import { servicesByStack } from "@/live/store";
@@ -38,6 +39,7 @@ interface Creation {
   review?: Review;
   compose?: string;
   warnings?: Problem[];
+  plan?: Plan;
   command: string;
   send: () => Promise<unknown>;
 }
@@ -110,6 +112,19 @@ async function prepareGit(application: Application, variables: Variable[]): Prom
   };
 }
 
+/** A deployment for a dry run. It brings along the secret variables that are not stored yet. */
+function withSecrets(deployment: Deployment, variables: Variable[]): Deployment {
+  const SecretVariables = { ...deployment.SecretVariables };
+  const Secrets = deployment.Secrets.map((spec) => {
+    const name = String(spec.Name);
+    const value = variables.find((v) => v.Secret && v.Name === SecretVariables[name])?.Value;
+    if (!value) return spec;
+    delete SecretVariables[name];
+    return { ...spec, Data: encodeText(value) };
+  });
+  return { ...deployment, Secrets, SecretVariables };
+}
+
 async function prepareCompose(
   kind: Kind,
   application: Application,
@@ -135,14 +150,18 @@ async function prepareCompose(
   };
   const found = await convert(draft, true);
   if (!found.Deployment) throw new Error(found.Problems.map(({ Message }) => Message).join("\n"));
+  const variables = [...found.Variables, ...secrets];
+  const deploy = (deployment: unknown, dryRun: boolean) =>
+    post<Plan>(path`/stacks/v1/${name}/deploy`, deployment, { query: { collection, dryRun } });
   return {
     description: "The stack keeps this compose file, and you can edit it later.",
-    variables: [...found.Variables, ...secrets],
+    variables,
+    plan: await deploy(withSecrets(found.Deployment, variables), true),
     facts: { Mounts: describeMounts(found) },
     compose,
     warnings: found.Warnings,
     command: deployCommand(draft),
-    send: () => post(path`/stacks/v1/${name}/deploy`, found.Deployment, { query: { collection } }),
+    send: () => deploy(found.Deployment, false),
   };
 }
 
@@ -184,7 +203,7 @@ export async function reviewApplication(
   const stored = await fetchVariables(scope);
   const given = await readVariables(application, stored);
   const creation = await prepare(kind, application, given);
-  const { variables, compose, review, warnings = [] } = creation;
+  const { variables, compose, review, plan, warnings = [] } = creation;
   const names = variables.map(({ Name, Secret }) => (Secret ? `${Name} (secret)` : Name));
   const changed = variables.filter(hasValue);
   const replaced = stored.filter((old) =>
@@ -200,7 +219,10 @@ export async function reviewApplication(
     verb: (answers) => (isReady(answers) ? "Create" : "Review again"),
     wide: true,
     description: creation.description,
-    plan: { Warnings: warnings.map(({ Message }) => Message) },
+    plan: {
+      ...plan,
+      Warnings: [...warnings.map(({ Message }) => Message), ...(plan?.Warnings ?? [])],
+    },
     affects: replaced.map(({ Name }) => `The stored variable ${Name}, whose value is replaced`),
     preview: (answers, set) => (
       <>

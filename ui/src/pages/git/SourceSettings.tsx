@@ -1,5 +1,5 @@
 import { GitBranch, Settings, Unlink } from "lucide-preact";
-import type { Source } from "@/api/wire";
+import type { Application, Source } from "@/api/wire";
 import { Button } from "@/components/Button";
 import { Card, Facts } from "@/components/Card";
 import { Code, CopyButton } from "@/components/Code";
@@ -18,13 +18,16 @@ import { describeRef, shortCommit } from "./status";
 interface Props {
   stack: string;
   source: Source | null;
+  application: Application | undefined;
   denied: string | undefined;
 }
 
-export function SourceSettings({ stack, source, denied }: Props) {
+export function SourceSettings({ stack, source, application, denied }: Props) {
   if (!source) {
+    const address = application?.Services.flatMap(({ Addresses }) => Addresses)[0];
+    const host = URL.parse(address ?? "")?.hostname;
     const action = (
-      <Button kind="primary" denied={denied} onClick={() => follow(stack)}>
+      <Button kind="primary" denied={denied} onClick={() => follow(stack, undefined, host)}>
         Follow a repository
       </Button>
     );

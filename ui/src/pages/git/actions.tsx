@@ -10,8 +10,8 @@ import { followPath, saveSource } from "./data";
 import { buildRequest, FIELDS, formatFollowCommand, readValues } from "./settings";
 import { describeRef } from "./status";
 
-/** Starts to follow a repository, or changes how. */
-export function follow(stack: string, source?: Source): void {
+/** Starts to follow a repository, or changes how. `host` is one that the stack serves now. */
+export function follow(stack: string, source?: Source, host = ""): void {
   const before = readValues(source);
   const kept = { placeholder: "Unchanged", hint: "A new address drops the stored token." };
   const token = source?.HasToken ? { ...FIELDS.token, ...kept } : FIELDS.token;
@@ -20,8 +20,8 @@ export function follow(stack: string, source?: Source): void {
     verb: source ? "Save" : "Follow",
     description: source
       ? undefined
-      : "The repository's compose file replaces the stack's, now and after each push.",
-    fields: filledIn({ ...FIELDS, token }, before),
+      : "The repository's compose file replaces the stack's, now and after each push. Volumes and variables stay.",
+    fields: filledIn({ ...FIELDS, token }, { ...before, host: before.host || host }),
     command: (values) => formatFollowCommand(stack, changedValues(before, values)),
     run: async (values) => {
       await saveSource(stack, buildRequest(changedValues(before, values)));
@@ -32,6 +32,7 @@ export function follow(stack: string, source?: Source): void {
 
 export function redeploy(source: Source): void {
   const stack = source.Stack;
+  const harms = Object.entries(source.LastDeployment?.Harms ?? {});
   openAction({
     title: `Deploy ${stack} again`,
     verb: "Deploy",
@@ -40,10 +41,11 @@ export function redeploy(source: Source): void {
     fields: {
       force: {
         kind: "checkbox",
-        label: "Even if it replaces another project, or a file or variable is missing",
-        hint: "A pasted file counts as another project. This also confirms a switch to Compose mode.",
+        label: "Even if a file or variable is missing",
+        hint: "This also confirms a switch to Compose mode.",
       },
     },
+    plan: { Consequences: harms.map(([Harm, Message]) => ({ Harm, Message, IsQuestion: false })) },
     command: ({ force }) => cli("stack redeploy", Boolean(force) && "--force", stack),
     run: async ({ force }) => {
       await post(path`/stacks/v1/${stack}/redeploy`, undefined, { query: { force: !!force } });
