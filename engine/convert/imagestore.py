@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 
 import msgspec
 
@@ -16,7 +16,7 @@ from manager.store import View
 from manager.store.images.copies import managers_of
 from proto.access.collections import ROOT
 from proto.images.imagestore import stored_digest
-from proto.objects import ClusterImage
+from proto.objects import ClusterImage, Service
 from proto.objects.images import DATA
 from proto.parsing.names import NAMESPACE_LABEL
 
@@ -104,17 +104,22 @@ def _named(image: ClusterImage, name: str, collection: str) -> Resource:
     return Resource("image", image.image_id, name, collection=collection)
 
 
+def list_image_services(view: View, image: ClusterImage) -> Iterator[tuple[Service, bool]]:
+    """Yield the services that need an image, and whether each runs it or keeps it for rollbacks."""
+    service_ids = {row.service_id for row in view.spec_versions.find("image", image.id)}
+    for service_id in sorted({*service_ids, *view.services.find_ids("image", image.id)}):
+        if (service := view.services.get(service_id)) is not None:
+            yield service, stored_digest(service.spec.task.container) == image.id
+
+
 def _users(
     view: View, image: ClusterImage, shows: Callable[[Resource], bool]
 ) -> tuple[list[str], list[str]]:
     """Return the services that run an image, and what keeps it for a rollback."""
-    service_ids = {row.service_id for row in view.spec_versions.find("image", image.id)}
     running: list[str] = []
     keeping: list[str] = []
-    for service_id in {*service_ids, *view.services.find_ids("image", image.id)}:
-        service = view.services.get(service_id)
-        if service is not None and shows(resource_of("service", service)):
-            is_present = stored_digest(service.spec.task.container) == image.id
+    for service, is_present in list_image_services(view, image):
+        if shows(resource_of("service", service)):
             (running if is_present else keeping).append(service.spec.name)
     keeping += [
         f"{row.stack}#{row.number}"

@@ -37,7 +37,6 @@ from engine.listing.filters import FILE_FILTERS, parse_filters, select_files
 from engine.listing.lists import list_response
 from engine.schema.write import to_json
 from gotext.timestamps import rfc3339
-from manager.control.files.control import list_file_users
 from manager.control.references import names_of
 from proto.errors import NotFoundError, SequenceConflictError
 from proto.objects import Config, File, FileSpec, Secret
@@ -120,11 +119,7 @@ def _inspect(part: Part) -> Handler:
             for one in files.versions(found.id)
         ]
         # Not in Docker's API either: the contents to which `rollback` can go back.
-        members = _to_json(files, found) | {"ContentVersions": versions}
-        if flag(request, "usedBy"):
-            view = backend_of(request).control().view()
-            members["UsedBy"] = names_of(view, list_file_users(view, found))
-        return json_response(members)
+        return json_response(_to_json(files, found) | {"ContentVersions": versions})
 
     return inspect
 

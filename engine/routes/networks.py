@@ -112,7 +112,7 @@ if TYPE_CHECKING:
 _PREDEFINED = frozenset({BRIDGE_NAME, GWBRIDGE_NAME, *NODE_NETWORKS})
 
 
-def _local_networks(request: web.Request, *, has_containers: bool = False) -> list[Json]:
+def list_local_networks(request: web.Request, *, has_containers: bool = False) -> list[Json]:
     """Return the networks that belong to this node alone, as JSON."""
     backend = container_backend_of(request)
     bridge = backend.node_networks.bridge()
@@ -159,7 +159,8 @@ def _in_use(request: web.Request) -> set[str]:
     return own | ({one.id for one in networks.all()} - {one.id for one in networks.unused()})
 
 
-def _resource_in(network: Json) -> Resource:
+def describe_resource(network: Json) -> Resource:
+    """Describe a network for the policy, given its JSON."""
     collection = PUBLIC if network["Id"] in PUBLIC_NETWORK_IDS else network.get("Collection", ROOT)
     labels = network.get("Labels") or {}
     return Resource("network", network["Id"], network["Name"], labels, collection)
@@ -185,9 +186,9 @@ def _local_network(request: web.Request, name: str) -> Json | None:
     """Find the network of this node that a request to inspect one names."""
     if request.query.get("scope", "") not in {"", LOCAL_SCOPE}:
         return None
-    networks = _local_networks(request, has_containers=name in NODE_NETWORKS)
+    networks = list_local_networks(request, has_containers=name in NODE_NETWORKS)
     matching = (n for n in networks if name == n["Name"] or n["Id"].startswith(name))
-    return next((n for n in matching if knows(request, _resource_in(n))), None)
+    return next((n for n in matching if knows(request, describe_resource(n))), None)
 
 
 async def lookup_cluster_network(request: web.Request, name: str) -> Resource:
@@ -197,7 +198,9 @@ async def lookup_cluster_network(request: web.Request, name: str) -> Resource:
 
 async def _lookup_inspected(request: web.Request, name: str) -> Resource:
     local = _local_network(request, name)
-    return await lookup_cluster_network(request, name) if local is None else _resource_in(local)
+    return (
+        await lookup_cluster_network(request, name) if local is None else describe_resource(local)
+    )
 
 
 async def _lookup_changed(request: web.Request, name: str) -> Resource:
@@ -238,8 +241,8 @@ def _without_hidden(request: web.Request, network: Json, shown: set[str] | None 
 async def list_all(request: web.Request) -> web.StreamResponse:
     """List networks."""
     filters = parse_filters(request.query.get("filters", ""), NETWORK_FILTERS)
-    found = [*_local_networks(request), *_cluster_networks(request)]
-    visible = visibility_of(request).rows(found, _resource_in)
+    found = [*list_local_networks(request), *_cluster_networks(request)]
+    visible = visibility_of(request).rows(found, describe_resource)
     named = await select_by_name(request, filters, visible, lambda network: (network["Name"],))
     selected = select_networks(list(named), filters, _in_use(request))
     version, shown = api_version_of(request), _shown_containers(request)
@@ -359,11 +362,16 @@ async def create(request: web.Request) -> web.StreamResponse:
     return json_response({"Id": network_id, "Warning": note_on(spec)}, 201)
 
 
+def refuse_predefined(name: str) -> None:
+    """Refuse to remove a network that every node has."""
+    if name in _PREDEFINED:
+        raise DeniedError(f"{name} is a pre-defined network and cannot be removed")
+
+
 async def remove(request: web.Request) -> web.StreamResponse:
     """Remove a network that is not in use."""
     name = request.match_info["name"]
-    if name in _PREDEFINED:
-        raise DeniedError(f"{name} is a pre-defined network and cannot be removed")
+    refuse_predefined(name)
     if (found := _own_network(request, name)) is not None:
         await to_the_end(
             request, container_backend_of(request).standalone.networks.remove(found.id)

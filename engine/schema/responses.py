@@ -61,12 +61,11 @@ class _ContentVersion(TypedDict):
 
 
 class StoredFile(_ClusterObject):
-    """`GET /secrets/{id}` and `GET /configs/{id}`. `usedBy=1` names the services that need it."""
+    """`GET /secrets/{id}` and `GET /configs/{id}`."""
 
     Spec: FileSpec
     ContentVersion: int
     ContentVersions: NotRequired[list[_ContentVersion]]
-    UsedBy: NotRequired[list[str]]
 
 
 class _NodePlatform(TypedDict):

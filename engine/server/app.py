@@ -167,7 +167,7 @@ _GROUPS = (
     RouteGroup(engine.volumes.trash.table.ROUTES, "volumes"),
     RouteGroup(engine.imagestore.storage.table.ROUTES, "imagestore", "registry"),
     RouteGroup(engine.imagestore.space.table.ROUTES, "disk", "imagestore"),
-    RouteGroup(engine.ui.table.ROUTES, "stacks", "templates", "usage", "watch"),
+    RouteGroup(engine.ui.table.ROUTES, "stacks", "templates", "usage", "uses", "watch"),
     RouteGroup(engine.observability.applications.table.ROUTES, "applications"),
     RouteGroup(engine.observability.history.table.ROUTES, "history"),
     RouteGroup(engine.keptlogs.table.ROUTES, "logs"),

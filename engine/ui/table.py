@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING
 
 from engine.convert.compose import COMPOSE_BYTES_MAX, WireCompose, WireConverted
 from engine.convert.usage import WireSample, WireUsage
+from engine.convert.uses import WireHoldings, WireObjectUse
 from engine.gate.route import Body, Consistency, Doc, Route
 from engine.gate.targets import listed
 from engine.http.transport.frames import JSON_LINES_TYPE
@@ -14,14 +15,53 @@ from proto.deployments.templatewire import TEMPLATES_PATH, WireTemplate, WireTem
 from proto.late import LateName, call_late
 
 if TYPE_CHECKING:
+    from aiohttp.typedefs import Handler
+
     import engine.ui.compose
     import engine.ui.templates
     import engine.ui.usage
+    import engine.ui.uses
     import engine.ui.watch
 else:
     engine = LateName("engine")
 
+
+def _declare_uses(kind: str, handler: Handler) -> Route:
+    return Route(
+        "GET",
+        f"/uses/v1/{kind}s",
+        handler,
+        f"{kind}.list",
+        listed(kind),
+        consistency=Consistency.FRESH,
+        doc=Doc(
+            f"List what uses each {kind}, and which changes of it would be refused.",
+            query={"id": "Only the one with this `ID`."},
+            response=list[WireObjectUse],
+        ),
+    )
+
+
 ROUTES = (
+    _declare_uses("secret", call_late(engine.ui.uses.of_secrets)),
+    _declare_uses("config", call_late(engine.ui.uses.of_configs)),
+    _declare_uses("network", call_late(engine.ui.uses.of_networks)),
+    _declare_uses("volume", call_late(engine.ui.uses.of_volumes)),
+    _declare_uses("image", call_late(engine.ui.uses.of_images)),
+    _declare_uses("node", call_late(engine.ui.uses.of_nodes)),
+    Route(
+        "GET",
+        "/uses/v1/holdings",
+        call_late(engine.ui.uses.list_holdings),
+        "container.list",
+        listed("container"),
+        reaches_nodes=True,
+        doc=Doc(
+            "Return the images and networks of this node's standalone containers.",
+            query={"volumes": "Also list the volumes, with the containers that hold them."},
+            response=WireHoldings,
+        ),
+    ),
     Route(
         *("GET", "/watch/v1", call_late(engine.ui.watch.stream), "event.list", listed("event")),
         consistency=Consistency.LOCAL,

@@ -6,6 +6,7 @@ import asyncio
 import contextlib
 import random
 import re
+from collections.abc import Iterable
 from typing import TYPE_CHECKING
 
 import msgspec
@@ -14,7 +15,7 @@ from manager.access.caller import rights_in
 from manager.allocator.networks import create_network
 from manager.allocator.subnets import is_waiting_for_removal
 from manager.control.admission import placed
-from manager.control.references import find_network, names_of
+from manager.control.references import ServiceUse, find_network, names_of
 from manager.control.specs.fields import NETWORK_FIELDS
 from manager.store import View
 from manager.store.git_sources import has_previews
@@ -175,11 +176,12 @@ class NetworkControl:
     def unused(self) -> list[Network]:
         """Return the networks that nobody uses, except the ingress network."""
         view = self._store.view()
+        users = index_network_users(view)
         return [
             network
             for network in self.all()
             if not network.spec.is_ingress
-            and not users_of(view, network)
+            and not users[network.id]
             and not view.nodes.count("address", (network.id, ""))
         ]
 
@@ -252,7 +254,7 @@ class NetworkControl:
 
         def change(tx: Transaction) -> None:
             network = find_network(tx, ref)
-            _refuse_used(tx, network)
+            refuse_used_network(tx, network, index_network_users(tx)[network.id])
             tx.update(msgspec.structs.replace(network, removed_at=tx.now))
             forget_removed_stack(tx, network.spec.labels)
 
@@ -284,24 +286,27 @@ def addresses_on(view: View, network_id: NetworkID) -> frozenset[str]:
     )
 
 
-def _refuse_used(view: View, network: Network) -> None:
-    """Refuse to remove a network that a service uses; the ingress network is used by ports."""
-    paused = (
-        service
-        for service in view.services
-        for spec in list_needed_specs(view, service)[1:]
-        if any(place.target == network.id for place in spec.task.networks)
-    )
-    services = names_of(view, users_of(view, network) or paused)
-    if network.spec.is_ingress:
-        services += names_of(
-            view,
-            (
-                service
-                for service in view.services
-                if any(port.publish_mode == 0 for port in service.endpoint.ports)
-            ),
-        )
+def index_network_users(view: View) -> dict[str, list[ServiceUse]]:
+    """Return the services that need each network, by its ID. Ports use the ingress network."""
+    users: dict[str, list[ServiceUse]] = {
+        network.id: [(service, "") for service in users_of(view, network)]
+        for network in view.networks
+    }
+    ingress = [network.id for network in view.networks if network.spec.is_ingress]
+    for service in view.services:
+        for spec in list_needed_specs(view, service)[1:]:
+            for target in {place.target for place in spec.task.networks} & users.keys():
+                if (service, "") not in users[target]:
+                    users[target].append((service, "paused update"))
+        if any(port.publish_mode == 0 for port in service.endpoint.ports):
+            for network_id in ingress:
+                users[network_id].append((service, "published port"))
+    return users
+
+
+def refuse_used_network(view: View, network: Network, users: Iterable[ServiceUse]) -> None:
+    """Refuse to remove a network that has users, or a standalone container."""
+    services = names_of(view, (service for service, _ in users))
     for node in view.nodes.find("address", (network.id, "")):
         for one in node.attachments:
             if one.network_id == network.id:

@@ -18,6 +18,9 @@ from proto.parsing import names
 
 _SLOT_DIGITS_MAX = 18
 
+ServiceUse = tuple[Service, str]
+"""A service that needs an object, and for what, such as `paused update`; "" if its spec says so."""
+
 
 def find_service(view: View, ref: str) -> Service:
     """Return the service with this ID, name or beginning of an ID.
@@ -133,6 +136,6 @@ def _one[T: Object](view: View, noun: str, table: TableView[T], ref: str, named:
 
 def names_of(view: View, services: Iterable[Service]) -> list[str]:
     """Return the names of services for a message, sorted; one phrase stands for all hidden ones."""
-    rows = list(services)
+    rows = {service.id: service for service in services}.values()
     shown = sorted(service.spec.name for service in rows if view.shows(service))
     return shown if len(shown) == len(rows) else [*shown, "(in another collection)"]

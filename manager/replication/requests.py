@@ -13,6 +13,7 @@ from msgspec.structs import replace
 from gotext.durations import human_duration
 from manager.access.actions import SCHEDULE
 from manager.access.backupcommands import require_backup_commands
+from manager.access.places import collection_of_service
 from manager.access.quotas import check_volumes
 from manager.access.rights import Rights, denial
 from manager.control.services import replicated_volumes
@@ -52,6 +53,7 @@ from proto.text import quoted
 from proto.volumes.replication import snapshots
 from proto.volumes.replication.options import parse_settings
 from proto.volumes.replication.wire import VolumeChange
+from proto.volumes.trash import create_in_use_error
 
 LOSS_JITTER_SECONDS = 2.0
 """By how much the possible loss can differ between two reports of a standby."""
@@ -125,10 +127,7 @@ def remove_volume(
     row = require_volume(tx, rights, name, "volume.remove")
     if is_purged:
         rights.require("volume.purge", row.collection, f"volume {name}")
-    if any(row in list_mounted(tx, user.spec.task) for user in list_users(tx, name)):
-        raise InUseError(f"remove {name}: volume is in use - a service mounts it")
-    if any(other.origin and other.origin.volume_id == row.id for other in _list_present(tx)):
-        raise InUseError(f"remove {name}: volume is in use - it is being cloned")
+    refuse_used_volume(tx, rights, row)
     if (operation := tx.table(VolumeOperation).get(row.operation_id)) is not None:
         operations.end_operation(tx, operation, f"volume {name} was removed", is_failed=True)
     is_kept = get_trash_seconds(tx) > 0 and not is_purged
@@ -136,6 +135,30 @@ def remove_volume(
         row = replace(row, is_trashed=True, last_owner=row.owner)
     operations.mark_removed(tx, row)
     return row
+
+
+def list_mounting(view: View, row: ReplicatedVolume) -> list[Service]:
+    """Return the services that mount a volume."""
+    return [
+        user for user in list_users(view, row.name) if row in list_mounted(view, user.spec.task)
+    ]
+
+
+def list_clones(view: View, row: ReplicatedVolume) -> list[ReplicatedVolume]:
+    """Return the volumes that are being cloned from one."""
+    return [one for one in _list_present(view) if one.origin and one.origin.volume_id == row.id]
+
+
+def refuse_used_volume(view: View, rights: Rights, row: ReplicatedVolume) -> None:
+    """Refuse to remove a volume that a service mounts, or that is being cloned."""
+    users = {
+        f"service {user.spec.name}": rights.knows("service", collection_of_service(user))
+        for user in list_mounting(view, row)
+    }
+    if users:
+        raise create_in_use_error(row.name, users)
+    if list_clones(view, row):
+        raise InUseError(f"remove {row.name}: volume is in use - it is being cloned")
 
 
 def _list_present(view: View) -> list[ReplicatedVolume]:

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
+
 import msgspec
 
 from proto.access.collections import ROOT
-from proto.errors import ConflictError, NotFoundError
+from proto.errors import ConflictError, InUseError, NotFoundError
 from proto.ids import NodeID
 from proto.objects import RemovalReason, VolumeSnapshot
 from proto.text import quoted
@@ -46,6 +48,14 @@ def create_taken_error(name: str, entry_id: str) -> ConflictError:
         f"the volume name {name} is taken, and a restore replaces nothing: remove that volume "
         f"first, or run swarm volume trash restore --name NEW-NAME {entry_id}"
     )
+
+
+def create_in_use_error(name: str, users: Mapping[str, bool]) -> InUseError:
+    """Return the refusal to remove a volume; `users` says for each if the caller may know it."""
+    shown = sorted(user for user, is_known in users.items() if is_known)
+    if hidden := len(users) - len(shown):
+        shown.append(f"{hidden} that you cannot see")
+    return InUseError(f"remove {name}: volume is in use - [{', '.join(shown)}]")
 
 
 def create_short_error(name: str) -> ConflictError:

@@ -331,18 +331,22 @@ class StandaloneNetworks:
         """
         async with self._lock:
             network = self.find(name)
-            if network.id == BRIDGE_ID:
-                raise DeniedError("bridge is a pre-defined network and cannot be removed")
-            check_removal(network, self.all(), self.users_in_swarm(network.spec.name))
-            if self.containers_on(network.id):
-                raise ConflictError(
-                    f"error while removing network: network {network.spec.name} id {network.id} "
-                    "has active endpoints"
-                )
+            self.check_unused(network)
             rest = {key: one for key, one in self._networks.items() if key != network.id}
             await self._store(rest)
             await self._follow(network)
         return network
+
+    def check_unused(self, network: Network) -> None:
+        """Raise the error with which `remove` would refuse a network."""
+        if network.id == BRIDGE_ID:
+            raise DeniedError("bridge is a pre-defined network and cannot be removed")
+        check_removal(network, self.all(), self.users_in_swarm(network.spec.name))
+        if self.containers_on(network.id):
+            raise ConflictError(
+                f"error while removing network: network {network.spec.name} id {network.id} "
+                "has active endpoints"
+            )
 
     async def _keep_parents(self) -> None:
         """Have the parent links that the networks need, and no others.

@@ -26,10 +26,9 @@ from engine.listing.filters import Filters, select_volumes
 from engine.listing.journal import JOURNAL
 from engine.listing.reports import Removed
 from proto.deployments.projects import is_folder_volume
-from proto.errors import InUseError
 from proto.objects import RemovalReason
-from proto.parsing.names import NAMESPACE_LABEL
-from proto.volumes.trash import TrashEntry, create_short_error
+from proto.parsing.names import NAMESPACE_LABEL, parse_task_name
+from proto.volumes.trash import TrashEntry, create_in_use_error, create_short_error
 from proto.volumes.trashwire import WireRemoval
 from worker.copying.volumes import find_volume
 from worker.diskspace import is_disk_short, spare_bytes
@@ -104,14 +103,16 @@ def _refuse_used(request: web.Request, name: str) -> None:
     users = volume_backend_of(request).volumes_in_use().get(name, ())
     if not users:
         return
-    if request[CALL].is_restricted:
-        known = {
-            c.id
-            for c in container_backend_of(request).containers()
-            if knows(request, container_resource(c))
-        }
-        users = [user for user in users if user in known]
-    raise InUseError(f"remove {name}: volume is in use - [{', '.join(users)}]")
+    named = {}
+    for container_id in users:
+        # A task holds its volumes before it has a container.
+        if (found := container_backend_of(request).container(container_id)) is None:
+            named[f"container {container_id[:12]}"] = not request[CALL].is_restricted
+        else:
+            service = found.task_id and parse_task_name(found.name)[0]
+            who = f"service {service}" if service else f"container {found.name}"
+            named[who] = knows(request, container_resource(found))
+    raise create_in_use_error(name, named)
 
 
 async def prune_volumes(

@@ -24,8 +24,8 @@ from manager.control.files.contents import (
     prune_contents,
     set_content,
 )
-from manager.control.references import find_file, names_of
-from manager.control.specs.routes import routes_using
+from manager.control.references import ServiceUse, find_file, names_of
+from manager.control.specs.routes import list_route_files
 from manager.control.specs.validation import check_version
 from manager.store import (
     TRANSACTION_BYTES_MAX,
@@ -44,7 +44,6 @@ from proto.objects import (
     FileSpec,
     FileVersion,
     Secret,
-    Service,
     contents_of,
 )
 from proto.parsing.names import NAMESPACE_LABEL
@@ -302,26 +301,35 @@ class FileControl[F: (Secret, Config)]:
 
         def change(tx: Transaction) -> None:
             row = find_file(tx, self._row, ref)
-            users = names_of(tx, list_file_users(tx, row))
-            if users:
-                raise PreconditionError(
-                    f"{self._kind.noun} '{row.spec.name}' is in use by the following "
-                    f"service{'s' if len(users) > 1 else ''}: {', '.join(users)}"
-                )
+            refuse_used_file(tx, row, index_file_users(tx).get(row.id, ()))
             delete_file(tx, row)
 
         await self._store.update(change)
 
 
-def list_file_users(view: View, row: Secret | Config) -> list[Service]:
-    """Return the services whose tasks or routes need a secret or config."""
-    using = {
-        user.id: user
-        for user in view.services
-        if any(row.id in contents_of(spec) for spec in list_needed_specs(view, user))
-    }
-    using |= {user.id: user for user, _ in routes_using(view, row)}
-    return list(using.values())
+def index_file_users(view: View) -> dict[str, list[ServiceUse]]:
+    """Return the services whose tasks or routes need a secret or config, by its ID."""
+    users: dict[str, list[ServiceUse]] = {}
+    for service in view.services:
+        present = contents_of(service.spec)
+        for file_id in {
+            key for spec in list_needed_specs(view, service) for key in contents_of(spec)
+        }:
+            note = "" if file_id in present else "paused update"
+            users.setdefault(file_id, []).append((service, note))
+    for service, route, file_ids in list_route_files(view):
+        for file_id in file_ids:
+            users.setdefault(file_id, []).append((service, f"route {route.name}"))
+    return users
+
+
+def refuse_used_file(view: View, row: Secret | Config, users: Iterable[ServiceUse]) -> None:
+    """Refuse to remove a secret or config that has users."""
+    if names := names_of(view, (service for service, _ in users)):
+        raise PreconditionError(
+            f"{view.table(type(row)).spec.noun} '{row.spec.name}' is in use by the following "
+            f"service{'s' if len(names) > 1 else ''}: {', '.join(names)}"
+        )
 
 
 def delete_file(tx: Transaction, row: Secret | Config) -> None:

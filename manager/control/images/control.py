@@ -15,7 +15,7 @@ from manager.control.images import references, retention
 from manager.control.images.access import collections_of
 from manager.control.images.usage import garbage, is_used, unused_since
 from manager.control.registry import contents
-from manager.control.registry.deletion import delete_tag
+from manager.control.registry.deletion import check_unpublish, delete_tag
 from manager.control.registry.deliveries import update_followers
 from manager.store import Store, Transaction, View
 from manager.store.images import limits
@@ -112,10 +112,7 @@ class ImageControl:
             tag, caller = tx.image_tags.get(store_name(text)), caller_of(tx)
             if tag is None or (caller is not None and not caller.knows(tx, tag)):
                 raise no_such_name(text)
-            if caller is not None:
-                caller.rights.require("image.unpublish", tag.collection, f"image {tag.id}")
-                if tag.repository in tx.repositories:
-                    caller.rights.require("repo.delete", tag.collection, f"image {tag.id}")
+            check_unpublish(tx, rights_in(tx), tag)
             delete_tag(tx, tag, rights_in(tx).name)
             return tag
 

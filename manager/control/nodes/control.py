@@ -112,13 +112,7 @@ class NodeControl:
         def change(tx: Transaction) -> list[str]:
             node = find_node(tx, ref)
             check_version("node", node, version)
-            changed = changed_node(tx, node, spec)
-            if node.spec.role is NodeRole.MANAGER and spec.role is NodeRole.WORKER:
-                _refuse_last_demotion(tx)
-            engine = node.description.engine
-            # A node that has not described itself yet is checked when it joins the managers.
-            if spec.role > node.spec.role and engine.version:
-                check_node_level(node.name, engine.feature_level, tx.feature_level)
+            changed = check_update(tx, node, spec)
             before = settle_nodes(tx)
             tx.update(changed, is_asked_for=True)
             given = consent.add(read_accepted(spec.labels, node.spec.labels))
@@ -150,12 +144,7 @@ class NodeControl:
 
         def change(tx: Transaction) -> list[str]:
             node = find_node(tx, ref)
-            if self._is_manager(node):
-                _refuse_while_copying(tx, node)
-                raise PreconditionError(
-                    f"node {node.id} is a cluster manager and is a member of the raft cluster. "
-                    "It must be demoted to worker before removal"
-                )
+            self.refuse_manager(tx, node)
             if node.status.state is NodeState.READY and not force:
                 raise PreconditionError(
                     f"node {node.id} is not down and can't be removed; stop it first, or use "
@@ -171,6 +160,15 @@ class NodeControl:
 
         return await self._store.update(change)
 
+    def refuse_manager(self, view: View, node: Node) -> None:
+        """Refuse to remove a manager."""
+        if self._is_manager(node):
+            _refuse_while_copying(view, node)
+            raise PreconditionError(
+                f"node {node.id} is a cluster manager and is a member of the raft cluster. "
+                "It must be demoted to worker before removal"
+            )
+
     def _is_manager(self, node: Node) -> bool:
         """Tell whether a node must not be removed because it is a manager, or is to become one.
 
@@ -183,6 +181,18 @@ class NodeControl:
             return is_manager
         is_member = node.id in self._observe_managers()
         return is_member or (is_manager and not node.is_lost)
+
+
+def check_update(view: View, node: Node, spec: NodeSpec) -> Node:
+    """Refuse a spec that the caller may not give a node, or return the node with it."""
+    changed = changed_node(view, node, spec)
+    if node.spec.role is NodeRole.MANAGER and spec.role is NodeRole.WORKER:
+        _refuse_last_demotion(view)
+    engine = node.description.engine
+    # A node that has not described itself yet is checked when it joins the managers.
+    if spec.role > node.spec.role and engine.version:
+        check_node_level(node.name, engine.feature_level, view.feature_level)
+    return changed
 
 
 def _with_manager_status(node: Node, managers: Mapping[NodeID, ManagerStatus]) -> Node:

@@ -133,6 +133,18 @@ def warn_of_removal(view: View, node: Node) -> list[str]:
     ]
 
 
+def list_node_users(view: View, node: Node) -> Iterator[tuple[Service, str]]:
+    """Yield the services with tasks or data on a node, each with what it has there."""
+    from manager.store.volumes.usage import list_present_users  # noqa: PLC0415 -- only with volumes
+
+    yield from ((service, "tasks") for service in _services_on(view, node))
+    for row in view.table(LocalVolume).find("node_id", node.id):
+        note = f"anonymous volume at {row.target}" if row.target else f"volume {row.name}"
+        yield from ((service, note) for service in list_present_users(view, row))
+    for service, paths in _list_tied(view, node).values():
+        yield from ((service, f"path {path}") for path in sorted(paths))
+
+
 def _list_tied(view: View, node: Node) -> dict[str, tuple[Service, set[str]]]:
     """Return the services that paths of a node tie to it, each with these, by ID."""
     found: dict[str, tuple[Service, set[str]]] = {}

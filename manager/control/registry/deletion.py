@@ -6,6 +6,7 @@ revision uses it, and `manager/control/images` collects it afterwards.
 
 from __future__ import annotations
 
+from manager.access.rights import Rights
 from manager.control.registry.contents import immutable_error, is_immutable
 from manager.control.registry.deliveries import announce
 from manager.control.registry.releases import release, release_dependents
@@ -13,6 +14,15 @@ from manager.store import Transaction, View
 from manager.store.images.repositories import subject_of_tag, tags_of
 from proto.errors import ConflictError
 from proto.objects import ExpiredName, ImageTag, Repository, RepositoryManifest, content_id
+
+
+def check_unpublish(view: View, rights: Rights, tag: ImageTag) -> None:
+    """Refuse the removal of a name from the store, unless the caller may do that."""
+    rights.require("image.unpublish", tag.collection, f"image {tag.id}")
+    if (repository := view.repositories.get(tag.repository)) is not None:
+        rights.require("repo.delete", tag.collection, f"image {tag.id}")
+        if is_immutable(repository, tag.tag):
+            raise immutable_error(tag)
 
 
 def delete_tag(tx: Transaction, tag: ImageTag, actor: str) -> None:

@@ -100,13 +100,18 @@ def refuse_conflicts(view: View, spec: ServiceSpec, former: ServiceSpec | None) 
                 )
 
 
-def routes_using(view: View, file: File) -> Iterator[tuple[Service, Route]]:
-    """Yield the routes whose options name a secret or config, with their services."""
+def list_route_files(view: View) -> Iterator[tuple[Service, Route, set[str]]]:
+    """Yield each route with its service, and the IDs of the secrets and configs that it names."""
     for service in view.services.find("routed", True):
         for route in _routes(service.spec):
             found = (secret_of(view, service.spec, name) for name in route.options.secrets)
-            if any(row and row.id == file.id for row in (*found, _page(view, service.spec, route))):
-                yield service, route
+            files = (*found, _page(view, service.spec, route))
+            yield service, route, {row.id for row in files if row}
+
+
+def routes_using(view: View, file: File) -> Iterator[tuple[Service, Route]]:
+    """Yield the routes whose options name a secret or config, with their services."""
+    return ((service, route) for service, route, ids in list_route_files(view) if file.id in ids)
 
 
 def check_page_file(view: View, file: File, data: bytes) -> None:

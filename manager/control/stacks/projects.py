@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from manager.access.caller import caller_of, rights_in
 from manager.control.deployments.request import Deployment
-from manager.control.files.control import delete_file, list_file_users
+from manager.control.files.control import delete_file, index_file_users
 from manager.store import Transaction, View
 from manager.store.stacks.folders import (
     NO_DATA,
@@ -362,8 +362,10 @@ def remove_unused_parts(tx: Transaction, stack: str) -> None:
         row
         for row in tx.secrets.find("stack", stack)
         if PART_LABEL in row.spec.labels and row.spec.name not in needed
-        if not list_file_users(tx, row) and rights_in(tx).allows("secret.remove", row.collection)
+        if rights_in(tx).allows("secret.remove", row.collection)
     ]
+    users = index_file_users(tx) if unused else {}
+    unused = [row for row in unused if row.id not in users]
     # A revision also has the services that its files left out.
     states = [decode_state(row.data) for row in revisions_of(tx, stack)] if unused else []
     specs = (spec for state in states for spec in state.services.values())

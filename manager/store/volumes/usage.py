@@ -40,7 +40,9 @@ def describe_use(
     view: View, row: LocalVolume | ReplicatedVolume, is_known: Callable[[str], bool]
 ) -> VolumeUse:
     """Describe a volume's services, naming those of the collections that are known."""
-    users = [(s.spec.name, ownership_of(s.spec.task).collection) for s in _list_users(view, row)]
+    users = [
+        (s.spec.name, ownership_of(s.spec.task).collection) for s in list_present_users(view, row)
+    ]
     use = VolumeUse(derive_volume_id(row.name, row.volume_created_at), "in use" if users else "")
     if isinstance(row, LocalVolume):
         use = msgspec.structs.replace(use, origin=row.origin, used_at=format_last_use(row))
@@ -55,7 +57,7 @@ def list_bound_names(view: View, node_id: str) -> tuple[str, ...]:
     """Return the names of a node's named volumes that are `in use`, sorted."""
     stored = view.table(LocalVolume).find("node_id", node_id)
     bound = (row for row in stored if row.bindings and not row.target)
-    return tuple(sorted(row.name for row in bound if _list_users(view, row)))
+    return tuple(sorted(row.name for row in bound if list_present_users(view, row)))
 
 
 def is_left_copy(view: View, row: ReplicatedVolume, node_id: str) -> bool:
@@ -65,7 +67,8 @@ def is_left_copy(view: View, row: ReplicatedVolume, node_id: str) -> bool:
     return is_reported and node_id not in row.members
 
 
-def _list_users(view: View, row: LocalVolume | ReplicatedVolume) -> list[Service]:
+def list_present_users(view: View, row: LocalVolume | ReplicatedVolume) -> list[Service]:
+    """Return the services that use a volume, also stopped ones."""
     if isinstance(row, ReplicatedVolume):
         return list_users(view, row.name)
     if row.content is not VolumeContent.REMOTE:

@@ -98,7 +98,7 @@ def test_responses_have_their_declared_types(node):
     for row in check(list[types.ListedContainer], "/containers/json?all=1&node=*")[0]:
         check(types.Container, f"/containers/{row['Id']}/json")
     check(list[types.Service], "/services")
-    assert check(types.StoredFile, "/secrets/secret?usedBy=1")[0]["UsedBy"] == ["web"]
+    check(types.StoredFile, "/secrets/secret")
     check(types.Service, "/services/bare?insertDefaults=1")
     check(list[types.ClusterNode], "/nodes")
     check(list[types.Network], "/networks")

@@ -51,7 +51,7 @@ async def test_a_volume_in_use_stays(served: Any, volumes: VolumeStore) -> None:
     refused = await served.ask("DELETE", "/volumes/data?force=1")
 
     assert refused.status == 409
-    assert refused.json()["message"] == "remove data: volume is in use - [c1]"
+    assert refused.json()["message"] == "remove data: volume is in use - [container c1]"
     everything = "/v1.56/volumes/prune?filters=%7B%22all%22%3A%5B%22true%22%5D%7D"
     assert (await served.ask("POST", everything)).json()["VolumesDeleted"] is None
 
