@@ -97,9 +97,8 @@ def test_a_secret_names_its_users_and_warns_of_a_paused_update(site, admin, new_
     site.swarm("service", "update", "-d", "--update-monitor", "10m", "--env-add", "A=b", "api")
     site.swarm("service", "update", "-d", "--pause", "api")
     admin.go("Secrets")
-    admin.button("Remove logins").click()
-    expect(admin.dialog).to_contain_text("Service api, which uses it")
-    admin.page.keyboard.press("Escape")
+    expect(admin.row("logins")).to_contain_text("api")
+    expect(admin.button("Remove logins")).to_be_disabled()
     admin.link("token").click()
     expect(admin.link("api")).to_be_visible()
     admin.act("Update", {"Content": "two"})
@@ -107,7 +106,7 @@ def test_a_secret_names_its_users_and_warns_of_a_paused_update(site, admin, new_
 
     member = add_member(site, new_tab, "mia")
     member.open("/secrets/token")
-    expect(member.main).to_contain_text("(in another collection)")
+    expect(member.main).to_contain_text("1 that you cannot see")
     assert member.act("Roll back") == "swarm secret rollback token"
     assert "service (in another collection) is paused" in member.warnings
     site.swarm("service", "rm", "api")
@@ -186,6 +185,6 @@ def test_a_member_drains_a_worker_and_reads_what_its_removal_costs(site, new_tab
     member.submit()
     member.button("Remove").click()
     expect(member.dialog).to_contain_text("Tasks of service db")
-    expect(member.dialog).to_contain_text("Volume rows of db")
+    expect(member.dialog).to_contain_text("Service db (volume rows)")
     assert faults_of(member, "node-removal") == []
     assert site.get("/nodes/w1")["Spec"]["Availability"] == "drain"

@@ -9,6 +9,7 @@ import { matcher, sortBy, visibleRange } from "../src/lib/lists";
 import { hashPassword } from "../src/lib/shacrypt";
 import { matchPath, path } from "../src/router/match";
 import { isAllowed } from "../src/session/permissions";
+import rights from "./rights.json" with { type: "json" };
 
 test("a shell reads the words of a command back", () => {
   const words = ["plain", "", "a b", "it's", "$HOME `id`", "two\nlines", "*", "é;", "~"];
@@ -25,17 +26,12 @@ test("a name stays one segment of a path", () => {
   assert.equal(matchPath("/services/:name", "/services/a/b"), undefined);
 });
 
-test("a grant holds below its collection, not on one with a longer name", () => {
-  const grant = { Collection: "/Shared/shop", IsInherited: true, Actions: ["service.update"] };
-  const allows = (collection, more) =>
-    Boolean(isAllowed({ Permissions: [{ ...grant, ...more }] }, "service.update", collection));
-  const places = ["/Shared/shop", "/Shared/shop/a", "/Shared/shopping", "/Shared", undefined];
-  assert.deepEqual(
-    places.map((place) => allows(place)),
-    [true, true, false, false, true],
-  );
-  assert.equal(allows("/Shared/shop/a", { IsInherited: false }), false);
-  assert.equal(allows("/Shared", { Collection: "/" }), true);
+// A test in Python holds the manager to the same table.
+test("a grant holds where it does for the manager", () => {
+  for (const [action, allowed] of Object.entries(rights.Allowed)) {
+    const found = rights.Places.map((place) => isAllowed(rights, action, place ?? undefined));
+    assert.deepEqual(found, allowed, action);
+  }
 });
 
 test("lists are searched by words, and sorted by the values of numbers", () => {

@@ -948,6 +948,20 @@ export interface NodeStatus {
   RebootNeeded?: string;
 }
 
+export interface ObjectUse {
+  ID: string;
+  Users: ObjectUser[];
+  Hidden: number;
+  Refusals: Record<string, string>;
+}
+
+export interface ObjectUser {
+  Kind: "service" | "container" | "stack" | "volume";
+  Name: string;
+  NodeID: string;
+  Notes: string[];
+}
+
 export interface ObjectVersion {
   Index: number;
 }
@@ -1591,7 +1605,6 @@ export interface StoredFile {
   Spec: FileSpec;
   ContentVersion: number;
   ContentVersions?: ContentVersion[];
-  UsedBy?: string[];
 }
 
 export interface StoredImage {

@@ -1,9 +1,7 @@
 // Parts that the pages of several kinds of objects share.
 
 import { SearchX, Trash2 } from "lucide-preact";
-import { get } from "@/api/client";
 import { useResource } from "@/api/resource";
-import type { Service, ServiceSpec } from "@/api/wire";
 import { Button } from "@/components/Button";
 import { Card } from "@/components/Card";
 import { Json } from "@/components/Code";
@@ -76,14 +74,6 @@ export function leaveTo(list: string): void {
   if (pathname.value !== list) navigate(`/ui${list}`);
 }
 
-/** The services whose specs pass a test, for the list of what an action affects. */
-export async function servicesUsing(uses: (spec: ServiceSpec) => unknown): Promise<string[]> {
-  const services = await get<Service[]>("/services");
-  return services
-    .filter(({ Spec }) => uses(Spec))
-    .map(({ Spec }) => `Service ${Spec.Name}, which uses it`);
-}
-
 /** The API has a phrase in place of the services that the user may not see. */
 export function ServiceLinks({ names, empty = "–" }: { names: readonly string[]; empty?: string }) {
   if (!names.length) return <span class="muted">{empty}</span>;
@@ -99,23 +89,5 @@ export function ServiceLinks({ names, empty = "–" }: { names: readonly string[
         ),
       )}
     </span>
-  );
-}
-
-export function UsedBy({ uses }: { uses: (spec: ServiceSpec) => unknown }) {
-  return (
-    <Card title="Used by">
-      <Loaded of={useResource<Service[]>("/services", { on: ["stack"] })}>
-        {(services) => (
-          <ServiceLinks
-            empty="No service uses it."
-            names={services
-              .filter(({ Spec }) => uses(Spec))
-              .map(({ Spec }) => Spec.Name)
-              .sort()}
-          />
-        )}
-      </Loaded>
-    </Card>
   );
 }

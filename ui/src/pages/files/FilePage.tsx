@@ -10,9 +10,9 @@ import { decodeText } from "@/lib/base64";
 import { capitalize } from "@/lib/format";
 import { href, path } from "@/router/match";
 import type { PageProps } from "@/router/Routes";
-import { denied } from "@/session/rights";
-import { RemoveButton, ServiceLinks } from "../common";
+import { RemoveButton } from "../common";
 import { ObjectPage } from "../ObjectPage";
+import { UsedBy, useUses } from "../uses";
 import { type FileKind, remove, rollBack, update } from "./file";
 
 function Content({ data = "" }: { data?: string }) {
@@ -26,12 +26,12 @@ function Content({ data = "" }: { data?: string }) {
 
 export const filePage = (kind: FileKind) =>
   function FilePage({ params: { id = "", tab } }: PageProps) {
+    const found = useResource<StoredFile>(path`/${kind}s/${id}`, { on: [kind] });
+    // The address may have the name.
+    const uses = useUses(kind, found.data?.ID ?? id);
     return (
       <ObjectPage
-        of={useResource<StoredFile>(path`/${kind}s/${id}`, {
-          on: [kind, "stack"],
-          query: { usedBy: true },
-        })}
+        of={found}
         list={[capitalize(`${kind}s`), `/ui/${kind}s`]}
         base={href`/${kind}s/${id}`}
         tab={tab}
@@ -40,7 +40,7 @@ export const filePage = (kind: FileKind) =>
           <>
             <Button
               icon={Pencil}
-              denied={denied(`${kind}.update`, file)}
+              denied={uses.refusal(file.ID, "update")}
               onClick={() => update(kind, file)}
             >
               Update
@@ -48,7 +48,7 @@ export const filePage = (kind: FileKind) =>
             <Button
               icon={Undo2}
               denied={
-                denied(`${kind}.update`, file) ??
+                uses.refusal(file.ID, "update") ??
                 (!file.ContentVersions?.some(({ Version }) => Version < file.ContentVersion) &&
                   "There is no earlier content.")
               }
@@ -56,10 +56,7 @@ export const filePage = (kind: FileKind) =>
             >
               Roll back
             </Button>
-            <RemoveButton
-              denied={denied(`${kind}.remove`, file)}
-              onClick={() => remove(kind, file)}
-            />
+            <RemoveButton denied={uses.refusal(file.ID)} onClick={() => remove(kind, file)} />
           </>
         )}
       >
@@ -78,9 +75,7 @@ export const filePage = (kind: FileKind) =>
                   }}
                 />
               </Card>
-              <Card title="Used by">
-                <ServiceLinks empty="No service uses it." names={file.UsedBy ?? []} />
-              </Card>
+              <UsedBy uses={uses} id={file.ID} />
             </div>
             {kind === "config" && <Content data={file.Spec.Data} />}
           </>

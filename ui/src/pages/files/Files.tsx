@@ -14,6 +14,7 @@ import { sortBy } from "@/lib/lists";
 import { href } from "@/router/match";
 import { denied } from "@/session/rights";
 import { RemoveButton } from "../common";
+import { usedByColumn, useUses } from "../uses";
 import { create, type FileKind, remove } from "./file";
 
 const INTRODUCTIONS = {
@@ -24,6 +25,7 @@ const INTRODUCTIONS = {
 export const fileList = (kind: FileKind) =>
   function Files() {
     const files = useResource<StoredFile[]>(`/${kind}s`, { on: [kind] });
+    const uses = useUses(kind);
     return (
       <Page
         title={capitalize(`${kind}s`)}
@@ -59,6 +61,7 @@ export const fileList = (kind: FileKind) =>
                   value: (file) => file.Spec.Name,
                   cell: (file) => <a href={href`/${kind}s/${file.ID}`}>{file.Spec.Name}</a>,
                 },
+                usedByColumn(uses, (file: StoredFile) => file.ID),
                 { title: "Version", width: "90px", value: (file) => file.ContentVersion ?? 1 },
                 {
                   title: "Stack",
@@ -79,7 +82,7 @@ export const fileList = (kind: FileKind) =>
                   cell: (file) => (
                     <RemoveButton
                       name={file.Spec.Name}
-                      denied={denied(`${kind}.remove`, file)}
+                      denied={uses.refusal(file.ID)}
                       onClick={() => remove(kind, file)}
                     />
                   ),

@@ -10,17 +10,12 @@ import { capitalize } from "@/lib/format";
 import { lines, parsePairs } from "@/lib/pairs";
 import { path } from "@/router/match";
 import { LABELS_FIELD, leaveTo } from "../common";
+import { previewUsers } from "../uses";
 import { contentFields, readContent } from "./content";
 
 export type FileKind = "secret" | "config";
 
 const HINTS = { secret: "Nobody can read it here again.", config: undefined };
-
-const fetchFile = (kind: FileKind, { ID }: StoredFile) =>
-  get<StoredFile>(path`/${kind}s/${ID}`, { query: { usedBy: true } });
-
-const listUsers = ({ UsedBy = [] }: StoredFile) =>
-  UsedBy.map((name) => `Service ${name}, which uses it`);
 
 export function create(kind: FileKind, collection: FieldSpec): void {
   openAction<string>({
@@ -48,7 +43,7 @@ export function create(kind: FileKind, collection: FieldSpec): void {
 }
 
 export const update = reportFailure(async (kind: FileKind, shown: StoredFile) => {
-  const file = await fetchFile(kind, shown);
+  const file = await get<StoredFile>(path`/${kind}s/${shown.ID}`);
   const { Name, Data } = file.Spec;
   openAction<string>({
     title: `Update ${Name}`,
@@ -56,7 +51,7 @@ export const update = reportFailure(async (kind: FileKind, shown: StoredFile) =>
     wide: kind === "config",
     description: "The services that use it get the new version.",
     fields: contentFields(Data, HINTS[kind]),
-    affects: listUsers(file),
+    preview: previewUsers(kind, file.ID),
     command: () => cli(`${kind} update`, Name, "FILE"),
     run: async (values) => {
       const spec = { ...file.Spec, Data: readContent(values, Data) };
@@ -72,7 +67,7 @@ export function rollBack(kind: FileKind, file: StoredFile): void {
     title: `Roll back ${Name}`,
     verb: "Roll back",
     description: "The services that use it get the content before the present one.",
-    affects: listUsers(file),
+    preview: previewUsers(kind, file.ID),
     command: () => cli(`${kind} rollback`, Name),
     run: async () => {
       await post(path`/${kind}s/${file.ID}/update`, {}, { query: { rollback: "previous" } });
@@ -80,19 +75,18 @@ export function rollBack(kind: FileKind, file: StoredFile): void {
   });
 }
 
-export const remove = reportFailure(async (kind: FileKind, shown: StoredFile) => {
-  const file = await fetchFile(kind, shown);
+export function remove(kind: FileKind, file: StoredFile): void {
   const { Name } = file.Spec;
   openAction({
     title: `Remove ${Name}`,
     verb: "Remove",
     danger: true,
-    description: `A ${kind} cannot be removed while a service uses it.`,
-    affects: [`${capitalize(kind)} ${Name}, with all its versions`, ...listUsers(file)],
+    affects: [`${capitalize(kind)} ${Name}, with all its versions`],
+    preview: previewUsers(kind, file.ID),
     command: () => cli(`${kind} rm`, Name),
     run: async () => {
       await del(path`/${kind}s/${file.ID}`);
       leaveTo(`/${kind}s`);
     },
   });
-});
+}

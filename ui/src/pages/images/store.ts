@@ -18,10 +18,3 @@ export function copiesOf({ InBucket, Copies, Managers }: StoredImage): string {
   if (InBucket) return "In the bucket";
   return Copies.length ? `${Copies.length} of ${Managers}` : "Missing";
 }
-
-export function usersOf(image: StoredImage | undefined): string[] {
-  return [
-    ...(image?.Services ?? []).map((name) => `Service ${name}, which keeps running it`),
-    ...(image?.Rollbacks ?? []).map((name) => `${name}, which keeps it for a rollback`),
-  ];
-}

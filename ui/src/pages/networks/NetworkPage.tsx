@@ -5,21 +5,24 @@ import { Card, Facts } from "@/components/Card";
 import { Time } from "@/components/Time";
 import { href, path } from "@/router/match";
 import type { PageProps } from "@/router/Routes";
-import { RemoveButton, UsedBy } from "../common";
+import { RemoveButton } from "../common";
 import { ObjectPage } from "../ObjectPage";
+import { UsedBy, useUses } from "../uses";
 import { scopeOf } from "./Networks";
-import { cannotRemove, remove, subnetsOf, traitsOf, usesNetwork } from "./network";
+import { remove, subnetsOf, traitsOf } from "./network";
 
 export function NetworkPage({ params: { id = "", tab } }: PageProps) {
+  const found = useResource<Network>(path`/networks/${id}`, { on: ["network"] });
+  const uses = useUses("network", found.data?.Id ?? id);
   return (
     <ObjectPage
-      of={useResource<Network>(path`/networks/${id}`, { on: ["network"] })}
+      of={found}
       list={["Networks", "/ui/networks"]}
       base={href`/networks/${id}`}
       tab={tab}
       title={(network) => network.Name}
       actions={(network) => (
-        <RemoveButton denied={cannotRemove(network)} onClick={() => remove(network)} />
+        <RemoveButton denied={uses.refusal(network.Id)} onClick={() => remove(network)} />
       )}
     >
       {(network) => (
@@ -38,7 +41,7 @@ export function NetworkPage({ params: { id = "", tab } }: PageProps) {
               }}
             />
           </Card>
-          <UsedBy uses={usesNetwork(network)} />
+          <UsedBy uses={uses} id={network.Id} />
         </div>
       )}
     </ObjectPage>

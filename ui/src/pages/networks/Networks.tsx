@@ -12,13 +12,15 @@ import { managerId, nodeName } from "@/live/store";
 import { href } from "@/router/match";
 import { denied } from "@/session/rights";
 import { RemoveButton } from "../common";
-import { cannotRemove, create, remove, subnetsOf, traitsOf } from "./network";
+import { usedByColumn, useUses } from "../uses";
+import { create, remove, subnetsOf, traitsOf } from "./network";
 
 export const scopeOf = (network: Network) =>
   network.Scope === "swarm" ? "Cluster" : `Only ${nodeName(managerId.value)}`;
 
 export function Networks() {
   const networks = useResource<Network[]>("/networks", { on: ["network"] });
+  const uses = useUses("network");
   return (
     <Page
       title="Networks"
@@ -62,6 +64,7 @@ export function Networks() {
               },
               { title: "Scope", optional: true, value: scopeOf },
               { title: "Subnet", value: subnetsOf },
+              usedByColumn(uses, (network: Network) => network.Id),
               { title: "Options", optional: true, value: traitsOf },
               {
                 title: "Actions",
@@ -69,7 +72,7 @@ export function Networks() {
                 cell: (network) => (
                   <RemoveButton
                     name={network.Name}
-                    denied={cannotRemove(network)}
+                    denied={uses.refusal(network.Id)}
                     onClick={() => remove(network)}
                   />
                 ),

@@ -1,15 +1,12 @@
 import { del, post } from "@/api/client";
-import type { Network, ServiceSpec } from "@/api/wire";
+import type { Network } from "@/api/wire";
 import { openAction } from "@/components/action";
 import type { FieldSpec } from "@/components/Field";
-import { reportFailure } from "@/components/Toasts";
 import { cli, flag } from "@/lib/command";
 import { lines, parsePairs } from "@/lib/pairs";
 import { path } from "@/router/match";
-import { denied } from "@/session/rights";
-import { LABELS_FIELD, leaveTo, servicesUsing } from "../common";
-
-const BUILT_IN = ["bridge", "host", "none", "docker_gwbridge"];
+import { LABELS_FIELD, leaveTo } from "../common";
+import { previewUsers } from "../uses";
 
 export const subnetsOf = (network: Network) =>
   (network.IPAM?.Config ?? []).map(({ Subnet }) => Subnet).join(", ");
@@ -24,17 +21,6 @@ export function traitsOf({ Ingress, Attachable, Internal, Options }: Network): s
   return Object.entries(traits)
     .flatMap(([name, isSet]) => (isSet ? name : []))
     .join(", ");
-}
-
-export const usesNetwork =
-  ({ Id }: Network) =>
-  (spec: ServiceSpec) =>
-    spec.TaskTemplate.Networks?.some(({ Target }) => Target === Id);
-
-export function cannotRemove(network: Network): string | undefined {
-  return BUILT_IN.includes(network.Name)
-    ? "This network is built in."
-    : denied("network.remove", network);
 }
 
 export function create(collection: FieldSpec): void {
@@ -76,20 +62,20 @@ export function create(collection: FieldSpec): void {
   });
 }
 
-export const remove = reportFailure(async (network: Network) => {
-  const users = await servicesUsing(usesNetwork(network));
+export function remove(network: Network): void {
   openAction({
     title: `Remove ${network.Name}`,
     verb: "Remove",
     danger: true,
-    description: network.Ingress
-      ? "Without the ingress network, no service can publish a port through the routing mesh."
-      : "A network cannot be removed while a service or container uses it.",
-    affects: [`Network ${network.Name}`, ...users],
+    description:
+      network.Ingress &&
+      "Without the ingress network, no service can publish a port through the routing mesh.",
+    affects: [`Network ${network.Name}`],
+    preview: previewUsers("network", network.Id),
     command: () => cli("network rm", network.Name),
     run: async () => {
       await del(path`/networks/${network.Id}`);
       leaveTo("/networks");
     },
   });
-});
+}

@@ -10,11 +10,12 @@ import { nodeStatus } from "@/live/status";
 import { nodeName, nodesById, tasksByNode } from "@/live/store";
 import { href, path } from "@/router/match";
 import type { PageProps } from "@/router/Routes";
-import { adminOnly, denied } from "@/session/rights";
+import { denied } from "@/session/rights";
 import { Inspect, Missing, RemoveButton } from "../common";
 import { History } from "../history/History";
 import { TaskTable } from "../tasks/TaskTable";
 import { Usage } from "../usage/Usage";
+import { UsedBy, type Uses, useUses } from "../uses";
 import { activate, demote, drain, editLabels, pauseNode, promote, remove } from "./actions";
 import { roleOf } from "./Nodes";
 import { RebootButton, RebootNotice } from "./Reboots";
@@ -23,6 +24,7 @@ const LIST: Link = ["Nodes", "/ui/nodes"];
 
 export function NodePage({ params: { id = "", tab } }: PageProps) {
   const node = nodesById.value?.get(id);
+  const uses = useUses("node", id);
   if (!node) return <Missing noun="node" name={id} list={LIST} isKnown={nodesById.value} />;
   const base = href`/nodes/${id}`;
   return (
@@ -31,7 +33,7 @@ export function NodePage({ params: { id = "", tab } }: PageProps) {
       crumbs={[LIST]}
       badge={<StatusBadge status={nodeStatus(node)} />}
       subtitle={[roleOf(node), node.Status.Addr, node.Status.Message].filter(Boolean).join(" · ")}
-      actions={<Actions node={node} />}
+      actions={<Actions node={node} uses={uses} />}
       tabs={[
         ["Details", base],
         ["Tasks", `${base}/tasks`],
@@ -41,6 +43,7 @@ export function NodePage({ params: { id = "", tab } }: PageProps) {
       <RebootNotice />
       {!tab && <History kind="node" id={id} name={nodeName(id)} />}
       {!tab && <Details node={node} />}
+      {!tab && <UsedBy uses={uses} id={id} />}
       {tab === "tasks" && <Usage scope={{ node: id }} denied={denied("container.stats")} />}
       {tab === "tasks" && <TaskTable hideNode tasks={tasksByNode.value.get(id) ?? []} />}
       {tab === "inspect" && <Inspect path={path`/nodes/${id}`} version={node.Version.Index} />}
@@ -48,7 +51,7 @@ export function NodePage({ params: { id = "", tab } }: PageProps) {
   );
 }
 
-function Actions({ node }: { node: ClusterNode }) {
+function Actions({ node, uses }: { node: ClusterNode; uses: Uses }) {
   const reason = denied("node.update", node);
   const { Availability, Role } = node.Spec;
   const isManager = Role === "manager";
@@ -70,18 +73,13 @@ function Actions({ node }: { node: ClusterNode }) {
       )}
       <Button
         icon={isManager ? ArrowDown : ArrowUp}
-        denied={adminOnly()}
+        denied={uses.refusal(node.ID, "role")}
         onClick={() => (isManager ? demote : promote)(node)}
       >
         {isManager ? "Demote" : "Promote"}
       </Button>
       <RebootButton node={node.ID} />
-      <RemoveButton
-        denied={
-          denied("node.remove", node) ?? (isManager ? "Demote this manager first." : undefined)
-        }
-        onClick={() => remove(node)}
-      />
+      <RemoveButton denied={uses.refusal(node.ID)} onClick={() => remove(node)} />
     </>
   );
 }

@@ -14,7 +14,7 @@ import { navigate } from "@/router/location";
 import { path } from "@/router/match";
 import { adminOnly } from "@/session/rights";
 import { LABELS_FIELD, nodeReference } from "../common";
-import { useVolumes } from "../volumes/volume";
+import { previewUsers } from "../uses";
 
 async function describeUpdate(id: string, change: (spec: NodeSpec) => Partial<NodeSpec>) {
   const { Spec, Version } = await get<ClusterNode>(path`/nodes/${id}`);
@@ -160,22 +160,6 @@ export function editLabels({ ID, Spec }: ClusterNode): void {
   });
 }
 
-/** The volumes of services, which only this node has. */
-function LeftVolumes({ id }: { id: string }) {
-  const { data, error } = useVolumes();
-  if (error) return <Notice tone="warn">Cannot list the volumes of this node: {error}</Notice>;
-  const used = data?.Volumes?.filter((row) => row.NodeID === id && row.Use?.State === "in use");
-  if (!used?.length) return null;
-  const lines = used.map(
-    ({ Name, Use }) => `Volume ${Name} of ${Use?.Services.join(", ") || "another collection"}`,
-  );
-  return (
-    <Notice tone="warn" title="Services use these volumes of this node">
-      {lines.join("\n")}
-    </Notice>
-  );
-}
-
 export const remove = reportFailure(async (node: ClusterNode) => {
   const plan = await get<UpdateResult>(path`/nodes/v1/${node.ID}/removal`);
   const name = nodeName(node.ID);
@@ -185,9 +169,9 @@ export const remove = reportFailure(async (node: ClusterNode) => {
     danger: true,
     description: "It has to join again to come back.",
     obstacle: node.Status.State !== "down" && "This node is still up.",
-    affects: [`Node ${name}, and access to its volumes and containers`, ...tasksOn(node)],
+    affects: [`Node ${name}, and access to its volumes and containers`],
     plan,
-    preview: () => <LeftVolumes id={node.ID} />,
+    preview: previewUsers("node", node.ID),
     command: () => cli("node rm", nodeReference(node.ID)),
     run: async () => {
       await del(path`/nodes/${node.ID}`);

@@ -9,6 +9,7 @@ import { cli, flag } from "@/lib/command";
 import { hashPassword } from "@/lib/shacrypt";
 import { path } from "@/router/match";
 import { update } from "../services/actions";
+import { previewUsers } from "../uses";
 import { ComposeLines } from "./actions";
 import { changeRoutes, findRoute, formatRoute } from "./labels";
 
@@ -71,14 +72,14 @@ async function replaceLogins(service: ServiceRow, route: Route, name: string): P
   const named = (wanted: string) => secrets.find(({ Spec }) => Spec.Name === wanted);
   const found = (service.Stack && named(`${service.Stack}_${name}`)) || named(name);
   if (!found) throw new Error(`There is no secret ${name}, or you cannot see it.`);
-  const file = await get<StoredFile>(path`/secrets/${found.ID}`, { query: { usedBy: true } });
+  const file = await get<StoredFile>(path`/secrets/${found.ID}`);
   openAction({
     title: `Replace the logins of ${route.Host}${route.Path}`,
     verb: "Replace",
     danger: true,
     description: `Nobody can read the present logins in secret ${file.Spec.Name}. Enter all that are to work.`,
     fields: { logins: FIELD },
-    affects: file.UsedBy?.map((user) => `Service ${user}, which uses that secret`),
+    preview: previewUsers("secret", file.ID),
     command: () => cli("secret update", file.Spec.Name, "FILE"),
     run: async ({ logins }) => {
       const spec = { ...file.Spec, Data: await hashLogins(logins) };

@@ -14,7 +14,8 @@ import { nodesById } from "@/live/store";
 import { href, path } from "@/router/match";
 import type { PageProps } from "@/router/Routes";
 import { denied } from "@/session/rights";
-import { Inspect, Missing, NodeLink, RemoveButton, UsedBy } from "../common";
+import { Inspect, Missing, NodeLink, RemoveButton } from "../common";
+import { UsedBy, type Uses, useUses } from "../uses";
 import * as actions from "./actions";
 import { describeFailover, formatAge, OPERATIONS, stateStatus, VOLUMES, volumeStatus } from "./api";
 import { COPIES_POLL_MS, Space } from "./ReplicatedTable";
@@ -34,6 +35,7 @@ export function ReplicatedPage({ params: { name = "", tab } }: PageProps) {
     everyMs: COPIES_POLL_MS,
     isCached: false,
   });
+  const uses = useUses("volume", name);
   const volume = data?.[0];
   if (!volume) {
     if (error) return <Notice tone="bad">{capitalize(error)}</Notice>;
@@ -45,19 +47,23 @@ export function ReplicatedPage({ params: { name = "", tab } }: PageProps) {
       title={name}
       crumbs={[LIST]}
       badge={<StatusBadge status={volumeStatus(volume)} />}
-      actions={<Actions volume={volume} />}
+      actions={<Actions volume={volume} uses={uses} />}
       tabs={[
         ["Details", base],
         ["Inspect", `${base}/inspect`],
       ]}
     >
       {error && <Notice tone="warn">{capitalize(error)}</Notice>}
-      {tab === "inspect" ? <Inspect path={path`/volumes/${name}`} /> : <Details volume={volume} />}
+      {tab === "inspect" ? (
+        <Inspect path={path`/volumes/${name}`} />
+      ) : (
+        <Details volume={volume} uses={uses} />
+      )}
     </Page>
   );
 }
 
-function Actions({ volume }: { volume: ReplicatedVolume }) {
+function Actions({ volume, uses }: { volume: ReplicatedVolume; uses: Uses }) {
   return (
     <>
       <Button
@@ -79,15 +85,12 @@ function Actions({ volume }: { volume: ReplicatedVolume }) {
           Backups
         </Button>
       )}
-      <RemoveButton
-        denied={denied("volume.remove", volume)}
-        onClick={() => actions.remove(volume)}
-      />
+      <RemoveButton denied={uses.refusal(volume.Name)} onClick={() => actions.remove(volume)} />
     </>
   );
 }
 
-function Details({ volume }: { volume: ReplicatedVolume }) {
+function Details({ volume, uses }: { volume: ReplicatedVolume; uses: Uses }) {
   const isDown = volume.State === "unavailable";
   const promote = isDown && !volume.Obstacles?.length && (
     <Button denied={denied("volume.promote", volume)} onClick={() => actions.promote(volume)}>
@@ -113,11 +116,7 @@ function Details({ volume }: { volume: ReplicatedVolume }) {
             }}
           />
         </Card>
-        <UsedBy
-          uses={(spec) =>
-            spec.TaskTemplate.ContainerSpec.Mounts?.some(({ Source }) => Source === volume.Name)
-          }
-        />
+        <UsedBy uses={uses} id={volume.Name} />
       </div>
       <Operations name={volume.Name} />
       <Table

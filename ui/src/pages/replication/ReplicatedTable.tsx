@@ -4,6 +4,7 @@ import { Meter, StatusBadge } from "@/components/Badge";
 import { type Column, Table } from "@/components/Table";
 import { href } from "@/router/match";
 import { POLL_MS } from "../local";
+import { type Uses, usedByColumn } from "../uses";
 import { DRIVER, describeSpace, describeStandbys, VOLUMES, volumeStatus } from "./api";
 
 export const COPIES_POLL_MS = 1500;
@@ -64,7 +65,7 @@ const COLUMNS: Column<ReplicatedVolume>[] = [
   },
 ];
 
-export function ReplicatedTable({ rows }: { rows: ReplicatedVolume[] }) {
+export function ReplicatedTable({ rows, uses }: { rows: ReplicatedVolume[]; uses: Uses }) {
   if (!rows.length) return null;
   return (
     <Table
@@ -73,7 +74,7 @@ export function ReplicatedTable({ rows }: { rows: ReplicatedVolume[] }) {
       prefix="replicated-"
       rows={rows}
       rowKey={({ Name }) => Name}
-      columns={COLUMNS}
+      columns={[...COLUMNS, usedByColumn<ReplicatedVolume>(uses, ({ Name }) => Name)]}
       empty={null}
     />
   );

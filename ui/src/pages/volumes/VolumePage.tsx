@@ -11,11 +11,14 @@ import { denied } from "@/session/rights";
 import { NodeLink, RemoveButton } from "../common";
 import { POLL_MS } from "../local";
 import { ObjectPage } from "../ObjectPage";
+import { useUses } from "../uses";
 import { VolumeUsers } from "./VolumeUsers";
 import { remove, useVolumes } from "./volume";
 
 export function VolumePage({ params: { node = "", name = "", tab } }: PageProps) {
   const own = useResource<Volume>(path`/volumes/${name}`, { query: { node }, everyMs: POLL_MS });
+  const key = `${node}/${name}`;
+  const uses = useUses("volume", key);
   const all = useVolumes();
   const listed = all.data?.Volumes?.find((row) => row.NodeID === node && row.Name === name);
   return (
@@ -32,10 +35,7 @@ export function VolumePage({ params: { node = "", name = "", tab } }: PageProps)
               Backups
             </Button>
           )}
-          <RemoveButton
-            denied={denied("volume.remove", volume)}
-            onClick={() => remove(node, volume)}
-          />
+          <RemoveButton denied={uses.refusal(key)} onClick={() => remove(node, volume)} />
         </>
       )}
     >
@@ -57,7 +57,7 @@ export function VolumePage({ params: { node = "", name = "", tab } }: PageProps)
           <Card title="Use">
             <Facts
               of={{
-                "Used by": <VolumeUsers use={listed?.Use} />,
+                "Used by": <VolumeUsers use={uses.of(key)} last={listed?.Use} />,
                 "Last started, stopped or filled": listed?.Use?.UsedAt && (
                   <Time at={listed.Use.UsedAt} />
                 ),

@@ -1,14 +1,13 @@
-import type { VolumeUse } from "@/api/wire";
+import type { ObjectUse, VolumeUse } from "@/api/wire";
 import { Badge } from "@/components/Badge";
+import { isUsed, UserLinks } from "../uses";
 
-/** The services that use a volume, or that have left it behind. */
-export function VolumeUsers({ use }: { use: VolumeUse | undefined }) {
-  if (!use?.State) return <span class="muted">No service</span>;
-  const names = use.Services.join(", ") || "another collection";
-  if (use.State === "in use") return <span>{names}</span>;
+/** What uses a volume, or else the services that have left it behind. */
+export function VolumeUsers({ use, last }: { use?: ObjectUse; last?: VolumeUse }) {
+  if (isUsed(use) || last?.State !== "left behind") return <UserLinks use={use} />;
   return (
     <span>
-      <Badge tone="warn">Left behind</Badge> by {names}
+      <Badge tone="warn">Left behind</Badge> by {last.Services.join(", ") || "another collection"}
     </span>
   );
 }

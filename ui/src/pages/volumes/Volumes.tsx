@@ -20,10 +20,12 @@ import { cannotCreate, NodeFilter } from "../local";
 import { create as createReplicated } from "../replication/actions";
 import { DRIVER } from "../replication/api";
 import { ReplicatedTable, useReplicatedVolumes } from "../replication/ReplicatedTable";
+import { type Uses, usedByColumn, useUses } from "../uses";
 import { VolumeUsers } from "./VolumeUsers";
 import { create, remove, useVolumes } from "./volume";
 
 const nodeOf = (volume: Row) => volume.NodeID;
+const keyOf = (volume: Row) => `${volume.NodeID}/${volume.Name}`;
 
 export function Volumes() {
   return (
@@ -69,6 +71,7 @@ interface TablesProps {
 /** The cluster's replicated volumes, and the other volumes of the nodes. */
 export function VolumeTables({ isWanted = () => true, empty }: TablesProps) {
   const volumes = useVolumes();
+  const uses = useUses("volume");
   const replicated = useReplicatedVolumes();
   const node = queryParam("node");
   const isShown = (id: string) => !node || id === node;
@@ -94,20 +97,24 @@ export function VolumeTables({ isWanted = () => true, empty }: TablesProps) {
         </Notice>
       )}
       {replicated.error && <Notice tone="warn">{capitalize(replicated.error)}</Notice>}
-      <ReplicatedTable rows={shared} />
+      <ReplicatedTable rows={shared} uses={uses} />
       <Loaded of={volumes}>
-        {() => (local.length > 0 || !shared.length) && <VolumeTable rows={local} empty={empty} />}
+        {() =>
+          (local.length > 0 || !shared.length) && (
+            <VolumeTable rows={local} uses={uses} empty={empty} />
+          )
+        }
       </Loaded>
     </>
   );
 }
 
-function VolumeTable({ rows, empty }: { rows: Row[]; empty: ComponentChildren }) {
+function VolumeTable({ rows, uses, empty }: { rows: Row[]; uses: Uses; empty: ComponentChildren }) {
   return (
     <Table
       noun="volumes"
       rows={sortBy(rows, (volume) => `${volume.Name} ${nodeName(nodeOf(volume))}`)}
-      rowKey={(volume) => `${nodeOf(volume)} ${volume.Name}`}
+      rowKey={keyOf}
       empty={empty}
       columns={[
         {
@@ -124,10 +131,10 @@ function VolumeTable({ rows, empty }: { rows: Row[]; empty: ComponentChildren })
           cell: (volume) => <NodeLink id={nodeOf(volume)} />,
         },
         {
-          title: "Used by",
+          ...usedByColumn(uses, keyOf),
           width: "24%",
-          value: ({ Use }) => (Use ? `${Use.State} ${Use.Services.join(" ")}` : ""),
-          cell: (volume) => <VolumeUsers use={volume.Use} />,
+          optional: false,
+          cell: (volume) => <VolumeUsers use={uses.of(keyOf(volume))} last={volume.Use} />,
         },
         { title: "Driver", width: "9%", optional: true, value: (volume) => volume.Driver },
         {
@@ -159,7 +166,7 @@ function VolumeTable({ rows, empty }: { rows: Row[]; empty: ComponentChildren })
               )}
               <RemoveButton
                 name={volume.Name}
-                denied={denied("volume.remove", volume)}
+                denied={uses.refusal(keyOf(volume))}
                 onClick={() => remove(nodeOf(volume), volume)}
               />
             </>

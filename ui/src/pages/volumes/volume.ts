@@ -9,6 +9,7 @@ import { nodeName } from "@/live/store";
 import { removeVolume, TRASH_NOTE } from "@/pages/volumes/removal";
 import { LABELS_FIELD, leaveTo, nodeReference } from "../common";
 import { nodeField, POLL_MS } from "../local";
+import { previewUsers } from "../uses";
 
 /** The volumes of all nodes, also of those that do not respond. */
 export function useVolumes() {
@@ -59,8 +60,9 @@ export function remove(node: string, { Name }: Volume): void {
     title: `Remove ${Name}`,
     verb: "Remove",
     danger: true,
-    description: `${TRASH_NOTE} A volume cannot be removed while a container uses it.`,
+    description: TRASH_NOTE,
     affects: [`Volume ${Name} on ${nodeName(node)}, with all its files`],
+    preview: previewUsers("volume", `${node}/${Name}`),
     command: () => cli("volume rm", flag("node", nodeReference(node)), Name),
     run: async () => {
       const message = await removeVolume(Name, node);

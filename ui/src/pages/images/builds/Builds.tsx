@@ -10,7 +10,8 @@ import { Time } from "@/components/Time";
 import { bytes, shortId } from "@/lib/format";
 import type { PageProps } from "@/router/Routes";
 import { denied } from "@/session/rights";
-import { RemoveButton, ServiceLinks } from "../../common";
+import { RemoveButton } from "../../common";
+import { usedByColumn, useUses } from "../../uses";
 import { isAttachment, repositoryOf } from "../names";
 import { ImageLink } from "../parts";
 import { useFindingsColumn } from "../scanning/column";
@@ -27,7 +28,6 @@ interface Row {
 
 const titleOf = ({ name, image }: Row) =>
   name || `${repositoryOf(image.LastName)}@${shortId(image.Digest)}`;
-const placeOf = ({ name, image }: Row) => ({ Collection: image.Collections?.[name] ?? "/" });
 
 function rowsOf(images: readonly StoredImage[]): Row[] {
   return images
@@ -48,6 +48,7 @@ function Copies({ image }: { image: StoredImage }) {
 }
 
 function StoredImages() {
+  const uses = useUses("image");
   const columns: Column<Row>[] = [
     {
       title: "Name",
@@ -56,16 +57,11 @@ function StoredImages() {
         row.name ? <ImageLink name={row.name} /> : <span class="muted">{titleOf(row)}</span>,
     },
     useFindingsColumn((row: Row) => row.name),
-    {
-      title: "Used by",
-      optional: true,
-      value: (row) => row.image.Services.join(", "),
-      cell: (row) => <ServiceLinks names={row.image.Services} />,
-    },
+    usedByColumn(uses, (row) => row.image.Digest),
     {
       title: "Collection",
       optional: true,
-      value: (row) => (row.name ? placeOf(row).Collection : ""),
+      value: (row) => (row.name ? (row.image.Collections?.[row.name] ?? "/") : ""),
     },
     {
       title: "Size",
@@ -94,8 +90,8 @@ function StoredImages() {
         row.name && (
           <RemoveButton
             name={row.name}
-            denied={denied("image.unpublish", placeOf(row))}
-            onClick={() => unpublish(row.name, row.image)}
+            denied={uses.refusal(row.name)}
+            onClick={() => unpublish(row.name)}
           />
         ),
     },

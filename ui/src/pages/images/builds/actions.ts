@@ -1,13 +1,12 @@
 import { del, post } from "@/api/client";
-import type { StoredImage } from "@/api/wire";
 import { openAction } from "@/components/action";
 import { reportFailure } from "@/components/Toasts";
 import { cli, flag } from "@/lib/command";
 import { nodeName, nodes } from "@/live/store";
 import { path } from "@/router/match";
 import { nodeReference } from "../../common";
+import { previewUsers } from "../../uses";
 import { collectionChoice } from "../parts";
-import { usersOf } from "../store";
 
 export const publish = reportFailure(async () => {
   const collection = await collectionChoice("image.publish", "That of the image, or your default");
@@ -40,13 +39,14 @@ export const publish = reportFailure(async () => {
   });
 });
 
-export function unpublish(name: string, image: StoredImage): void {
+export function unpublish(name: string): void {
   openAction({
     title: `Remove ${name}`,
     verb: "Remove",
     danger: true,
     description: "The image is deleted once no name, service or revision needs it.",
-    affects: [`The name ${name} in the cluster’s store`, ...usersOf(image)],
+    affects: [`The name ${name} in the cluster’s store`],
+    preview: previewUsers("image", name),
     command: () => cli("image rm", "--cluster", name),
     run: async () => {
       await del(path`/imagestore/v1/names/${name}`);

@@ -9,13 +9,17 @@ import { Time } from "@/components/Time";
 import { cli } from "@/lib/command";
 import { bytes, capitalize, plural } from "@/lib/format";
 import { denied } from "@/session/rights";
-import { ServiceLinks } from "../../common";
+import { UserLinks, useUses } from "../../uses";
 import { DatabaseNotice, NotCovered } from "../scanning/notices";
 import { SeveritySummary } from "../scanning/Severity";
 import { copiesOf } from "../store";
 import { Findings } from "./Findings";
 import { Layers } from "./Layers";
 import { allowFetching, mayScan } from "./request";
+
+function Users({ digest }: { digest: string }) {
+  return <UserLinks use={useUses("image", digest).of(digest)} />;
+}
 
 function Overview(props: { stored?: StoredImage; report?: ImageScan; scan?: PlatformScan }) {
   const { stored, report, scan } = props;
@@ -45,7 +49,7 @@ function Overview(props: { stored?: StoredImage; report?: ImageScan; scan?: Plat
             : stored?.Platform,
           Size: stored && `${bytes(stored.Size)}; copies: ${copiesOf(stored).toLowerCase()}`,
           Stored: stored && <Time at={stored.CreatedAt} />,
-          "Used by": stored && <ServiceLinks names={stored.Services} />,
+          "Used by": stored && <Users digest={stored.Digest} />,
           Digest: digest && <code>{digest}</code>,
         }}
       />

@@ -1,5 +1,5 @@
 import { del, get, post } from "@/api/client";
-import type { Repository, StoredImage, Tag } from "@/api/wire";
+import type { Repository, Tag } from "@/api/wire";
 import { openAction } from "@/components/action";
 import type { FieldSpec } from "@/components/Field";
 import { filledIn } from "@/components/initial";
@@ -12,9 +12,9 @@ import { href, path } from "@/router/match";
 import { denied } from "@/session/rights";
 import { account } from "@/session/session";
 import { leaveTo } from "../../common";
+import { previewUsers } from "../../uses";
 import { isAttachment, shortName } from "../names";
 import { collectionChoice } from "../parts";
-import { usersOf } from "../store";
 import { addressOf, REPOSITORIES } from "./api";
 import { bodyOf, flagsOf, type Values, valuesOf } from "./settings";
 
@@ -131,23 +131,21 @@ export const remove = reportFailure(async (repository: Repository) => {
   });
 });
 
-export const removeTag = reportFailure(async (repository: Repository, tag: Tag, all: Tag[]) => {
+export function removeTag(repository: Repository, tag: Tag, all: Tag[]): void {
   const name = referenceOf(repository, tag);
-  const stored = (await get<StoredImage[]>("/imagestore/v1/images")).find(
-    ({ Digest }) => Digest === tag.Digest,
-  );
   const isLast = all.filter(({ Digest }) => Digest === tag.Digest).length === 1;
   openAction({
     title: `Delete ${shortName(name)}`,
     verb: "Delete",
     danger: true,
     affects: isLast
-      ? [`The image ${shortName(name)}, with its signatures`, ...usersOf(stored)]
+      ? [`The image ${shortName(name)}, with its signatures`]
       : [`The tag ${tag.Tag}; the image stays under its other tags`],
+    preview: isLast ? previewUsers("image", tag.Digest) : undefined,
     command: () => cli("repo rmi", name),
     run: async () => {
       // The server has checked the name, whose slashes belong to this path.
       await del(`/v2/${repository.Name}${path`/manifests/${tag.Tag || tag.Digest}`}`);
     },
   });
-});
+}
