@@ -13,7 +13,7 @@ ROOT = Path(__file__).parents[2]
 AXE = ROOT / "ui/node_modules/axe-core/axe.min.js"
 DEADLINE_MS = 90_000
 FIRST_PAGE = "Application overview"
-DESKTOP, PHONE = {"width": 1360, "height": 850}, {"width": 390, "height": 800}
+DESKTOP, PHONE = {"width": 1280, "height": 850}, {"width": 390, "height": 800}
 _PASTE = """(element, text) => {
   const clipboardData = new DataTransfer();
   clipboardData.setData("text/plain", text);
