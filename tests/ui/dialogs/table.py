@@ -637,6 +637,8 @@ row("remove", "Remove", page="/stacks/blog")
 
 row = rows_of("variables/actions", "/stacks/shop/variables", asks=True)
 row("setVariables", "Set variables", {"Variables": "A=b\nC=d e"})
+DOT_ENV = "# A comment\nA='b c' # Another"
+row("setVariables", "Set variables", {"Variables": DOT_ENV}, files={"FILE": DOT_ENV})
 row("addSecret", "Add secret", {"Name": "KEY", "Value": SECRET}, files={"FILE": SECRET})
 row("editVariable", "Edit TITLE", {"Value": "It's new"})
 row("removeVariable", "Remove TITLE")

@@ -2,10 +2,12 @@ import type { Variable } from "@/api/wire";
 import { openAction } from "@/components/action";
 import type { FieldSpec } from "@/components/Field";
 import { cli } from "@/lib/command";
-import { parsePairs } from "@/lib/pairs";
-import { formatSetCommands } from "./commands";
+import { lines, parsePairs } from "@/lib/pairs";
+import { formatFileCommand, formatSetCommands } from "./commands";
 import { generateSecret, parseVariables, type Scope, savePasted, saveVariables } from "./variables";
 
+/** Without quotes, comments and references, which only a .env file has. */
+const LITERAL_LINE = /^[\w.-]+=(?!\s)[^"'#$\\]*$/;
 const LATER = "The change applies from the next deployment on.";
 
 export const VARIABLES_FIELD: FieldSpec = {
@@ -25,6 +27,7 @@ export function setVariables(scope: Scope): void {
     description: LATER,
     fields: { text: { ...VARIABLES_FIELD, required: true } },
     command: ({ text }) => {
+      if (!lines(text).every((line) => LITERAL_LINE.test(line))) return formatFileCommand(scope);
       const pairs = Object.entries(parsePairs(text.trim() || "NAME=VALUE"));
       return formatSetCommands(
         scope,

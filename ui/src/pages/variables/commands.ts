@@ -4,8 +4,17 @@ import type { Variable } from "@/api/wire";
 import { cli, flag } from "@/lib/command";
 import type { Scope } from "./variables";
 
+const formatScope = ({ collection, previews, stack }: Scope) => [
+  flag("collection", collection),
+  previews && "--previews",
+  stack,
+];
+
+export const formatFileCommand = (scope: Scope) =>
+  cli("stack env set --env-file FILE", formatScope(scope));
+
 export function formatSetCommands(scope: Scope, variables: readonly Variable[]): string[] {
-  const start = [flag("collection", scope.collection), scope.previews && "--previews", scope.stack];
+  const start = formatScope(scope);
   const plain = variables
     .filter(({ Secret }) => !Secret)
     .map(({ Name, Value }) => `${Name}=${Value}`);
