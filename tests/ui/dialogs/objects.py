@@ -53,7 +53,8 @@ def _add_workloads(site, folder):
     site.swarm("domain", "assign", "example.com", "/Shared")
     site.swarm("secret", "create", *SHARED, "logins", "-", data=f"ann:$5$salt${'a' * 43}")
     for kind in ("secret", "config"):
-        site.swarm(kind, "create", *SHARED, "key", "-", data="one")
+        for name in ("key", "spare"):
+            site.swarm(kind, "create", *SHARED, name, "-", data="one")
         site.swarm(kind, "update", "key", "-", data="two")
     site.swarm("network", "create", *SHARED, "backend")
     create = ("service", "create", "-d", "--init", *SHARED)
@@ -76,7 +77,8 @@ def _add_volumes(site, folder):
         site.swarm("volume", "create", "--node", "w1", *SHARED, name)
     (find_content(site.cluster, "w1", "old") / "note").write_text("An empty one is not kept.")
     site.swarm("volume", "rm", "--node", "w1", "old")
-    site.swarm("volume", "create", "-d", "replicated", "-o", "size=256M", *SHARED, "rows")
+    for name in ("rows", "spare"):
+        site.swarm("volume", "create", "-d", "replicated", "-o", "size=256M", *SHARED, name)
     mounts = ("--mount", "src=rows,dst=/rows", "--mount", "src=notes,dst=/notes")
     site.swarm("service", "create", "--init", *SHARED, "--name", "db", *mounts, "web:1")
     site.swarm("volume", "snapshot", "create", "rows", "good")

@@ -279,7 +279,7 @@ for kind in ("secret", "config"):
     )
     row("update", "Update", {"Content": "three"})
     row("rollBack", "Roll back")
-    row("remove", "Remove")
+    row("remove", "Remove", page=f"/{kind}s/spare")
 
 # Git
 
@@ -528,7 +528,7 @@ row(
         },
     },
 )
-row("remove", "Remove", answer={"IDs": []})
+row("remove", "Remove", page="/volumes/-/spare", answer={"IDs": []})
 row("takeSnapshot", "Take snapshot", {"Name": "new"}, answer="new")
 row("restoreSnapshot", "Restore good")
 row("removeSnapshot", "Remove good")
