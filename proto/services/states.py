@@ -38,6 +38,7 @@ class ServiceFacts(NamedTuple):
         outage: an open critical alert, or what is wrong for the clients of its routes.
         warning: any other open alert.
         waits: the kind and the reason of each wait.
+        is_stopping: whether it is stopped, but a node has not confirmed the end of a task.
         lost_volume: says which of its volumes is missing, or is in the trash.
         failed_migration: says which run that its paused update awaits has failed.
     """
@@ -48,6 +49,7 @@ class ServiceFacts(NamedTuple):
     is_job: bool = False
     is_scheduled: bool = False
     is_stopped: bool = False
+    is_stopping: bool = False
     update: str = ""
     update_message: str = ""
     failure: str = ""
@@ -87,6 +89,8 @@ def decide_state(facts: ServiceFacts) -> ServiceState:
     """Return the state of a service. It is `good` only if nothing is known against that."""
     if facts.lost_volume:
         return ServiceState("Volume missing", "bad", facts.lost_volume, "volume-missing")
+    if facts.is_stopping:
+        return ServiceState("Stopping", "busy")
     if facts.is_stopped:
         return ServiceState("Stopped", "plain")
     waits = [reason for kind, reason in facts.waits if kind not in _BRIEF_WAITS]
@@ -122,7 +126,7 @@ def decide_address_state(
     """Return the state of a route, given its service's, and that of its certificate if any."""
     if error:
         return ServiceState("Not served", "bad", error, "route-unserved")
-    if service.tone == "bad" or service.label == "Stopped":
+    if service.tone == "bad" or service.label in {"Stopping", "Stopped"}:
         return service
     if not healthy_tasks:
         return ServiceState("Waiting for a task", "busy")

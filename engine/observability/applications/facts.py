@@ -8,7 +8,7 @@ from typing import NamedTuple
 from manager.control.specs.service_changes import status_of
 from manager.health.judge import judge_replicas
 from manager.store import View
-from proto.objects import Alert, ReplicatedMode, Service, Task, is_job
+from proto.objects import Alert, NodeState, ReplicatedMode, Service, Task, is_job
 from proto.objects.alerts import CRITICAL, ERRORS_RULE
 from proto.services.choices import is_stopped
 from proto.services.restarts import STABLE_SECONDS, is_ended_by_itself
@@ -48,13 +48,15 @@ def collect_facts(
     outage, cause = _find_outage(signals, has_tasks=status.running_tasks > 0)
     warnings = (_summarize(row, signals) for row in signals.alerts if row.severity != CRITICAL)
     has_replicas = isinstance(mode, ReplicatedMode) and mode.replicas > 0
+    is_off = is_stopped(service.spec.labels) and not has_replicas
     facts = ServiceFacts(
         running=status.running_tasks,
         desired=status.desired_tasks,
         completed=status.completed_tasks,
         is_job=runs_once,
         is_scheduled=service.job_schedule is not None,
-        is_stopped=is_stopped(service.spec.labels) and not has_replicas,
+        is_stopped=is_off,
+        is_stopping=is_off and _has_live_task(view, service),
         update=update.state if update is not None and is_changing else "",
         update_message="" if update is None else update.message,
         failure=_describe_failure(failed, signals),
@@ -66,6 +68,13 @@ def collect_facts(
     named = (row.task_id for row in signals.alerts if row.task_id in view.tasks)
     task = failed or recent
     return facts, (task.id if task else next(named, "")) if signals.shows_tasks else ""
+
+
+def _has_live_task(view: View, service: Service) -> bool:
+    """Tell whether a task was last seen running, on a node that is not marked down."""
+    tasks = view.tasks.find("service_id", service.id)
+    nodes = (view.nodes.get(t.node_id) for t in tasks if t.status.state is TaskState.RUNNING)
+    return any(node is not None and node.status.state is not NodeState.DOWN for node in nodes)
 
 
 def _summarize(alert: Alert, signals: Signals) -> str:

@@ -61,7 +61,8 @@ def find_trashed_volume(view: View, service: Service) -> tuple[str, list[WireRem
     collection = collection_of_service(service)
     for name in rows.list_sources(view, service.spec.task):
         found = next((r for r in list_trashed(view, name) if r.collection == collection), None)
-        is_gone = all(row.content is VolumeContent.MISSING for row in rows.list_named(view, name))
+        own = (row for row in rows.list_named(view, name) if row.collection == collection)
+        is_gone = all(row.content is VolumeContent.MISSING for row in own)
         if found is not None and is_gone and find_volume(view, name) is None:
             remedy = WireRemedy(
                 kind="restore-trash",

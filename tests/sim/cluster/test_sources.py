@@ -5,8 +5,12 @@ from pathlib import Path
 
 import pytest
 
+from engine.observability.applications.facts import Signals, collect_facts
+from engine.observability.applications.remedies import find_trashed_volume
 from manager.control.files.contents import content_of
-from proto.objects import StackSource, StackVariables
+from manager.store import Transaction
+from proto.objects import LocalVolume, StackSource, StackVariables, VolumeContent
+from proto.services.states import decide_state
 
 from .client import run_command
 from .cluster import open_cluster
@@ -209,3 +213,29 @@ def test_drift_names_its_cause(docs):
     assert read_cause() == "failure"
     docs.require("", "stack rollback docs 1")
     assert read_cause() == "rollback"
+
+
+def test_a_service_is_stopping_until_its_task_has_ended(docs):
+    """Its node may still serve visitors."""
+    docs.create("", "file")
+    view = docs.cluster.committed
+    (service,) = view.services.find("stack", "docs")
+    docs.require("", "stop -p docs")
+    assert "Stopped" in docs.require("", "ps -p docs")
+    stopped = docs.cluster.committed.services.get(service.id)
+    signals = Signals((), (), (), shows_alerts=True, shows_tasks=True, explain=lambda task: task)
+    assert decide_state(collect_facts(view, stopped, signals, 0)[0]).label == "Stopping"
+
+
+def test_a_namesake_in_another_collection_hides_no_missing_volume(docs):
+    """It is on another node, and the service could never use it."""
+    docs.create("ann", "file")
+    docs.require("ann", "stop -p docs")
+    docs.cluster.wait(15)
+    docs.require("ann", "volume rm docs_data")
+    docs.cluster.wait(15)
+    view = docs.cluster.committed
+    (service,) = view.services.find("stack", "docs")
+    tx = Transaction(view, 0)
+    tx.create(LocalVolume("other/docs_data", name="docs_data", content=VolumeContent.UNKNOWN))
+    assert "docs_data was removed" in find_trashed_volume(tx, service)[0]
