@@ -284,12 +284,21 @@ def test_an_application_keeps_its_data_when_its_source_changes(site, server, adm
     expect(tab.dialog).to_contain_text(re.compile(f"problems.*other_web: route {host}"))
 
     tab.open(f"/stacks/{name}/git")
-    tab.act("Follow a repository", {"Repository": repository.url, "Check every": "1s"})
+    tab.button("Follow a repository").click()
+    expect(tab.dialog).to_contain_text(f"--host {host} --service web --port 80")
+    tab.fill({"Repository": repository.url, "Check every": "1s", "Container port": ""})
+    tab.submit()
     expect(tab.row("From git")).to_contain_text("Succeeded")
     assert run("echo $TITLE $KEY; cat /data/row") == kept
 
     repository.commit({"docker-compose.yml": built.replace('"data:/data"', "")}, message="Unmount")
     expect(tab.row("Unmount")).to_contain_text("Failed")
+    tab.button("Deploy anyway").click()
+    repository.commit({"README": "unseen"}, message="Newer")
+    expect(tab.row("Newer")).to_contain_text("Failed")
+    tab.dialog.get_by_role("button", name="Deploy anyway").click()
+    expect(tab.dialog).to_contain_text("A newer commit has arrived")
+    tab.page.keyboard.press("Escape")
     tab.button("Deploy anyway").click()
     expect(tab.dialog).to_contain_text(f"{name}_data")
     assert tab.accept() == f"swarm stack redeploy {name} --accept leave-data"

@@ -303,6 +303,9 @@ def test_a_harmful_change_is_explained_and_then_accepted(site, admin):
     dialog = admin.page.get_by_role("dialog")
     expect(dialog).to_contain_text("would all write to the database in rows")
     assert site.get("/services/rows")["Spec"]["Mode"]["Replicated"]["Replicas"] == 1
+    admin.fill({"Replicas": "999999999"})
+    assert not admin.await_plan()
+    expect(dialog.locator(".notice.warn")).to_contain_text("eplicas")
     admin.fill({"Replicas": "0"})
     assert not admin.await_plan()
     assert site.get("/services/rows")["Spec"]["Mode"]["Replicated"]["Replicas"] == 1

@@ -4,6 +4,8 @@ import { path } from "@/router/match";
 import { ApiError, post, type Query } from "./client";
 import type { Consequence, UpdateResult } from "./wire";
 
+const REFUSALS = [400, 403, 409];
+
 export interface Update {
   kind: "services" | "nodes";
   id: string;
@@ -15,6 +17,8 @@ export interface Update {
 export interface Plan {
   Warnings?: readonly string[] | null;
   Consequences?: readonly Consequence[];
+  /** Why the API would refuse the change, whatever is accepted. */
+  Refusal?: string;
 }
 
 export async function sendUpdate({ kind, id, query, body }: Update): Promise<void> {
@@ -29,8 +33,9 @@ export async function planUpdate({ kind, id, query, body }: Update): Promise<Pla
       (await post<UpdateResult | undefined>(path`/${kind}/v1/${id}/plan`, body, options)) ?? {}
     );
   } catch (error) {
-    if (error instanceof ApiError && error.consequences.length)
-      return { Consequences: error.consequences };
+    if (!(error instanceof ApiError)) throw error;
+    if (error.consequences.length) return { Consequences: error.consequences };
+    if (REFUSALS.includes(error.status)) return { Refusal: error.message };
     throw error;
   }
 }

@@ -89,6 +89,7 @@ function ActionDialog<K extends string>({ action }: { action: Action<K> & Effect
   const harms = [...(plan?.Consequences ?? []), ...refused];
   const set = (name: K, value: string) => {
     setRefused([]);
+    setState((old) => ({ ...old, error: undefined }));
     setValues((old) => ({ ...old, [name]: value }));
   };
   const isOpen = useRef(true);
@@ -178,6 +179,9 @@ function ActionDialog<K extends string>({ action }: { action: Action<K> & Effect
           </div>
           {objections.length > 0 && <Failure key={harms.length} text={objections.join("\n")} />}
           {state.error && <Failure text={state.error} />}
+          {!state.error && plan?.Refusal && (
+            <Notice tone="warn">{capitalize(nameFields(plan.Refusal, action.fields ?? {}))}</Notice>
+          )}
         </div>
         <footer>
           <Button onClick={closeDialog}>Cancel</Button>

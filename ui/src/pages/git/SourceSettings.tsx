@@ -1,5 +1,5 @@
 import { GitBranch, Settings, Unlink } from "lucide-preact";
-import type { Application, Source } from "@/api/wire";
+import type { Source } from "@/api/wire";
 import { Button } from "@/components/Button";
 import { Card, Facts } from "@/components/Card";
 import { Code, CopyButton } from "@/components/Code";
@@ -12,22 +12,19 @@ import { durationText } from "@/lib/units";
 import { servicesByStack } from "@/live/store";
 import { href } from "@/router/match";
 import { AddressLinks } from "../proxy/Address";
-import { follow, unfollow } from "./actions";
+import { follow, switchToGit, unfollow } from "./actions";
 import { describeRef, shortCommit } from "./status";
 
 interface Props {
   stack: string;
   source: Source | null;
-  application: Application | undefined;
   denied: string | undefined;
 }
 
-export function SourceSettings({ stack, source, application, denied }: Props) {
+export function SourceSettings({ stack, source, denied }: Props) {
   if (!source) {
-    const address = application?.Services.flatMap(({ Addresses }) => Addresses)[0];
-    const host = URL.parse(address ?? "")?.hostname;
     const action = (
-      <Button kind="primary" denied={denied} onClick={() => follow(stack, undefined, host)}>
+      <Button kind="primary" denied={denied} onClick={() => switchToGit(stack)}>
         Follow a repository
       </Button>
     );

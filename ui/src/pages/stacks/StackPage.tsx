@@ -168,14 +168,7 @@ export function StackPage({ params: { name = "", tab: asked } }: PageProps) {
       {tab === "backups" && <StackBackups stack={name} />}
       {tab === "git" && (
         <Loaded of={followed}>
-          {(found) => (
-            <SourceSettings
-              stack={name}
-              source={found}
-              application={application}
-              denied={cannotDeploy}
-            />
-          )}
+          {(found) => <SourceSettings stack={name} source={found} denied={cannotDeploy} />}
         </Loaded>
       )}
     </Page>
