@@ -246,6 +246,24 @@ def prepare_site(site, user, image, host):
         site.swarm("image", "move", "--collection", f"/Shared/Private/{user}", image)
 
 
+def accept_refused_commit(tab, repository, name, built):
+    """Consent holds for the commit that the dialog has shown. The volume is then mounted again."""
+    repository.commit({"docker-compose.yml": built.replace('"data:/data"', "")}, message="Unmount")
+    expect(tab.row("Unmount")).to_contain_text("Failed")
+    tab.button("Deploy anyway").click()
+    repository.commit({"README": "unseen"}, message="Newer")
+    expect(tab.row("Newer")).to_contain_text("Failed")
+    tab.dialog.get_by_role("button", name="Deploy anyway").click()
+    expect(tab.dialog).to_contain_text("A newer commit has arrived")
+    tab.page.keyboard.press("Escape")
+    tab.button("Deploy anyway").click()
+    expect(tab.dialog).to_contain_text(f"{name}_data")
+    assert tab.accept() == f"swarm stack redeploy {name} --accept leave-data"
+    expect(tab.main).to_contain_text(f"left behind: {name}_data")
+    repository.commit({"docker-compose.yml": built}, message="Mount")
+    expect(tab.row(re.compile(r"\bMount|\dMount"))).to_contain_text("Succeeded")
+
+
 @pytest.mark.parametrize("user", ["admin", "mia"])
 def test_an_application_keeps_its_data_when_its_source_changes(site, server, admin, new_tab, user):
     """It is pasted, follows git, has a refused commit, and is created again from either source."""
@@ -291,20 +309,7 @@ def test_an_application_keeps_its_data_when_its_source_changes(site, server, adm
     expect(tab.row("From git")).to_contain_text("Succeeded")
     assert run("echo $TITLE $KEY; cat /data/row") == kept
 
-    repository.commit({"docker-compose.yml": built.replace('"data:/data"', "")}, message="Unmount")
-    expect(tab.row("Unmount")).to_contain_text("Failed")
-    tab.button("Deploy anyway").click()
-    repository.commit({"README": "unseen"}, message="Newer")
-    expect(tab.row("Newer")).to_contain_text("Failed")
-    tab.dialog.get_by_role("button", name="Deploy anyway").click()
-    expect(tab.dialog).to_contain_text("A newer commit has arrived")
-    tab.page.keyboard.press("Escape")
-    tab.button("Deploy anyway").click()
-    expect(tab.dialog).to_contain_text(f"{name}_data")
-    assert tab.accept() == f"swarm stack redeploy {name} --accept leave-data"
-    expect(tab.main).to_contain_text(f"left behind: {name}_data")
-    repository.commit({"docker-compose.yml": built}, message="Mount")
-    expect(tab.row(re.compile(r"\bMount|\dMount"))).to_contain_text("Succeeded")
+    accept_refused_commit(tab, repository, name, built)
     check_and_remove()
 
     site.add_user(stranger := f"no-{user}")
