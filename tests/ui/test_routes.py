@@ -18,12 +18,12 @@ def test_routes_show_their_tasks_and_certificates(site, admin):
     for name, replicas in (("shop", "2"), ("idle", "0")):
         site.swarm(
             *("service", "create", "-d", "--name", name, "--replicas", replicas),
-            *("--route", f"{name}.example.com:80", "web:1"),
+            *("--route", f"{name}.test:80", "web:1"),
         )
-    shop = admin.main.locator("tr", has_text="shop.example.com")
+    shop = admin.main.locator("tr", has_text="shop.test")
     expect(shop).to_contain_text("2 of 2")
     expect(shop).to_contain_text("cluster, expires")
-    expect(admin.main.locator("tr", has_text="idle.example.com")).to_contain_text("0 of 0")
+    expect(admin.main.locator("tr", has_text="idle.test")).to_contain_text("0 of 0")
 
     admin.button("Assign domain").click()
     admin.dialog.get_by_label("Domain").fill("team.example.com")
