@@ -102,7 +102,7 @@ async function readError(response: Response): Promise<ApiError> {
 }
 
 async function json<T>(method: string, path: string, options: Options): Promise<T> {
-  const change = method === "GET" ? undefined : getChange();
+  const change = method === "GET" || options.query?.dryRun ? undefined : getChange();
   const text = await (await request(method, path, options)).text();
   const answer = text ? JSON.parse(text) : undefined;
   // The findings about a compose file are objects, and belong to its lines.

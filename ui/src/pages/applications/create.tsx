@@ -91,7 +91,7 @@ async function prepareGit(application: Application, variables: Variable[]): Prom
   });
   const asked = { Source: buildRequest(values), Variables: variables.filter(hasValue) };
   const review = await post<Review>(path`/stacks/v1/${name}/review`, asked, {
-    query: { collection },
+    query: { collection, dryRun: true },
   });
   return {
     description: "The cluster builds and deploys the newest commit now, and each new one after it.",
