@@ -176,8 +176,8 @@ class Stack:
         return ""
 
     def commit(self, refusal):
-        """A commit has no flags."""
-        assert "--accept" not in refusal
+        """A commit has no flags, so it takes the label."""
+        assert "run the swarm command" not in refusal
         self._write(read_word(refusal))
         commit = self.repository.commit({"compose.yml": self.file.read_text()})
         self.cluster.swarm("m1", "stack", "redeploy", "--detach", self.name)

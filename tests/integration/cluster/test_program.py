@@ -66,14 +66,16 @@ def test_exec_says_what_is_wrong(cluster):
     assert run(cluster, "m2", "exec", "web", "nosuch").returncode == 127
 
 
-def test_exec_gives_a_command_the_users_terminal(cluster):
+def test_exec_gives_a_command_the_users_terminal(cluster, tmp_path):
     """Without a flag; its size, also when that changes, and its keys."""
     loop = "while ! stty size | grep -q '{}'; do sleep 0.05; done; echo saw {};"
     script = loop.format("41 99", "one") + loop.format("30 70", "two") + "exit 4"
     command = " ".join(line(cluster, "m2", "exec", "web", "sh", "-c"))
-    shrink = "(sleep 2; stty -F /dev/tty rows 30 cols 70) &"
+    log = tmp_path / "screen"
+    wait = f"timeout 60 sh -c \"until grep -q '^saw one' {log}; do sleep 0.05; done\""
+    shrink = f"({wait}; stty -F /dev/tty rows 30 cols 70) &"
     done = subprocess.run(
-        ["script", "-qec", f'stty rows 41 cols 99; {shrink} {command} "{script}"', "/dev/null"],
+        ["script", "-qfec", f'stty rows 41 cols 99; {shrink} {command} "{script}"', log],
         capture_output=True,
         text=True,
         timeout=60,
