@@ -328,8 +328,8 @@ def test_values_are_hidden_from_those_who_cannot_deploy(cluster, alice, tmp_path
         created = cluster.api("m1", "POST", path, lone)["Id"]
         cluster.api("m1", "POST", f"/containers/{created}/rename?node={node}&name=lone")
         cluster.api("m1", "POST", f"/containers/{created}/start?node={node}")
-    shown = cluster.swarm("m1", "audit", "--format", "{{.Action}} {{.Object}}").stdout
-    names = re.findall(r"^container\.(?:create|start) (.*)", shown, re.MULTILINE)[-4:]
+    shown = cluster.swarm("m1", "audit", "--format", "{{.Result}} {{.Action}} {{.Object}}").stdout
+    names = re.findall(r"^ok container\.(?:create|start) (.*)", shown, re.MULTILINE)[-4:]
     assert [re.sub(r"[a-z]+_\w+", "generated", n) for n in names] == ["generated", "lone"] * 2
 
     actions = ("--action", "service.update,stack.rollback,network.create,network.connect,image.use")
