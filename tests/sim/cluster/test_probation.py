@@ -12,7 +12,7 @@ from unittest import mock
 import pytest
 from msgspec.structs import replace
 
-from cli.commands.stacks import wait
+from cli.commands import common
 from proto.routing.outcomes import ANYBODY, VISITORS_MAX
 from tests.support.repetitions import choose_seeds
 
@@ -244,7 +244,7 @@ def _play(site):
             _begin_event(site)
         time.sleep(seconds)
 
-    with mock.patch.object(wait, "time", SimpleNamespace(sleep=sleep)):
+    with mock.patch.object(common, "time", SimpleNamespace(sleep=sleep)):
         outcome = site.deploy("new", plot.version, plot.client)
     ended, had_event = cluster.loop.time(), not pending
     if pending:

@@ -59,7 +59,7 @@ SECOND_DRAW = {
     ],
     "9998f450 what the cluster's state forbids has the status 400": [
         (ports._check_shared, "PortTakenError(", _AS_IN_USE[1]),
-        (networks._refuse_used, *_AS_IN_USE),
+        (networks.refuse_used_network, *_AS_IN_USE),
         (control.NodeControl.remove, *_AS_CONFLICT),
         (control._refuse_last_demotion, *_AS_CONFLICT),
         (service_changes._no_previous_spec, *_AS_CONFLICT),
