@@ -76,6 +76,7 @@ def test_unchanged_up_waits_for_a_rollout_that_is_going(shop):
     worker = {"image": "crash:1", "volumes": ["files:/files"]}
     assert shop.deploy("up -d", worker=worker).code == 0
     assert shop.deploy(worker=worker).code == 1
+    shop.cluster.wait(1)  # This command has judged the service, and the leader's record follows.
     assert shop.list_deployments() == ["rollout failed 2", "deployed 1 yes"]
 
 
