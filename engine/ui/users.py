@@ -220,7 +220,9 @@ def list_local_volumes(
         volumes = [WireHeldVolume(row.name, row.collection, []) for row in stored]
     else:
         volumes = held.volumes
-        holders |= {one.i_d: _name_container(node.id, one) for one in held.containers}
+        holders |= {
+            container.i_d: _name_container(node.id, container) for container in held.containers
+        }
 
     def refuse(name: str, users: Sequence[User]) -> None:
         if held is None:
@@ -257,7 +259,9 @@ def list_images(view: View, shows: Shows, holdings: Holdings) -> Iterator[Subjec
         for row in sorted(view.stack_revisions.find("image", image.id), key=lambda row: row.number):
             stack = Resource("stack", row.stack, row.stack)
             users.append(User("stack", row.stack, (stack,), f"revision {row.number}"))
-        users += (user for one in members(view, image) for user in containers.get(one.image_id, ()))
+        users += (
+            user for member in members(view, image) for user in containers.get(member.image_id, ())
+        )
         for tag in filter(None, map(view.image_tags.get, listed.names)):
             yield Subject(tag.id, users, {"remove": [partial(check_unpublish, view, rights, tag)]})
         yield Subject(image.id, users, {})

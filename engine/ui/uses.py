@@ -50,13 +50,13 @@ async def _read_holdings(request: web.Request, *, has_volumes: bool) -> WireHold
     standalone, backend = standalone_of(request), volume_backend_of(request)
     containers = [
         WireHeldContainer(
-            one.id,
-            one.name,
-            one.collection,
-            one.image_id,
-            _list_networks(one),
+            container.id,
+            container.name,
+            container.collection,
+            container.image_id,
+            _list_networks(container),
         )
-        for one in (standalone.summaries() if standalone else ())
+        for container in (standalone.summaries() if standalone else ())
     ]
     if not has_volumes:
         return WireHoldings(containers)

@@ -146,7 +146,9 @@ def list_mounting(view: View, row: ReplicatedVolume) -> list[Service]:
 
 def list_clones(view: View, row: ReplicatedVolume) -> list[ReplicatedVolume]:
     """Return the volumes that are being cloned from one."""
-    return [one for one in _list_present(view) if one.origin and one.origin.volume_id == row.id]
+    return [
+        clone for clone in _list_present(view) if clone.origin and clone.origin.volume_id == row.id
+    ]
 
 
 def refuse_used_volume(view: View, rights: Rights, row: ReplicatedVolume) -> None:
