@@ -1,4 +1,4 @@
-"""The values in `docs/limits.md` and `INTERNAL_LIMITS.md` are those of the source's constants.
+"""The values in `INTERNAL_LIMITS.md` are those of the source's constants.
 
 Each row names its constants in a comment, as `module:NAME`, one for each number in its cell.
 """
@@ -20,8 +20,7 @@ UNITS = {
 }
 ROWS = [
     line
-    for page in ("docs/limits.md", "INTERNAL_LIMITS.md")
-    for line in (ROOT / page).read_text().splitlines()
+    for line in (ROOT / "INTERNAL_LIMITS.md").read_text().splitlines()
     if line.startswith("| ") and not line.startswith("| What |")
 ]
 

@@ -22,6 +22,8 @@ def test_generated_code_is_fresh(tmp_path):
             *(ROOT / "proto/v1").glob("*_pb2*"),
             ROOT / "cli/output/shapes.py",
             ROOT / "ui/src/api/wire.ts",
+            # tests/golden/stack/test_keys.py writes and checks the page of compose keys.
+            *(page for page in (ROOT / "docs/reference").iterdir() if page.stem != "compose-keys"),
         ]
     }
     assert made == committed, "run `make gen`"

@@ -1,4 +1,4 @@
-"""`docs/stacks.md` has a table of all compose file keys; SWARM_REWRITE=1 rewrites it.
+"""`docs/reference/compose-keys.md` lists all compose file keys; SWARM_REWRITE=1 rewrites it.
 
 What it says is tried out: a key is honoured if it changes the requests to the cluster. The lists of
 keys beside this file are those of two schemas, without anything else that these contain: that of
@@ -27,12 +27,25 @@ from stack.variables.interpolation import Variables
 from tests.support.packages import ROOT
 
 HERE = Path(__file__).parent
-PAGE = ROOT / "docs" / "stacks.md"
+PAGE = ROOT / "docs/reference/compose-keys.md"
 KEYS = sorted({*(HERE / "stack-3.13.txt").read_text().split()}
     | {*(HERE / "compose-specification.txt").read_text().split()})  # fmt: skip
-EFFECTS = HONOURED, WARNED, REFUSED = ("Supported", "Ignored with a warning", "Rejected")
+EFFECTS = HONOURED, WARNED, REFUSED = ("Supported", "Ignored with a warning", "Refused")
 IGNORED = "no effect with this value"
-TABLE_HEAD = f"| Keys of | {' | '.join(EFFECTS)} |\n|{4 * '---|'}\n"
+HEAD = f"""\
+# Compose keys
+
+<!-- `make gen` writes this page. Do not edit it. -->
+
+What [`swarm stack deploy`](../stacks.md#supported-keys) does with each key.
+[Compose mode](../compose.md#compose-keys) supports some more, and so does a cluster that
+[allows devices and privileges](../services.md#devices-and-privileges).
+`*` is a name that you choose, and `#` an item of a list.
+If a mapping is not supported, neither are its keys.
+
+| Keys of | {" | ".join(EFFECTS)} |
+|---|---|---|---|
+"""
 
 BASE = """
 services:
@@ -262,9 +275,7 @@ def table_rows() -> str:
 
 def test_the_page_says_what_becomes_of_each_key() -> None:
     """None of either schema is missing."""
-    prose, head, rest = PAGE.read_text().partition(TABLE_HEAD)
-    assert head, "the page has lost the head of its table"
-    found = prose + head + table_rows() + "".join(rest.partition("\n## ")[1:])
+    found = HEAD + table_rows()
     if os.environ.get("SWARM_REWRITE") == "1":
         PAGE.write_text(found)
     assert PAGE.read_text() == found
