@@ -131,7 +131,7 @@ QUICK = {
     "node": """integration/node/test_services integration/node/test_containers
         integration/node/test_own_networks integration/node/test_earlier_state
         integration/builder/test_steps integration/engine/certificates/test_acme
-        netns/proxy/test_routing docs/test_limits docs/test_usage""",
+        netns/proxy/test_routing docs/test_limits docs/test_pages docs/test_usage""",
 }
 """The files whose capability tests `make test` runs, beside those that share a lab."""
 
