@@ -1,5 +1,6 @@
-"""Runs each search in a child process, so that none holds up the daemon.
+"""Runs searches in child processes, so that none holds up the daemon.
 
+Only a few lines without a pattern are read in a thread, which takes less time than a child's start.
 No caller gets all places, and a search whose reader has paused is ended when its place is needed.
 """
 
@@ -10,29 +11,27 @@ import contextlib
 import math
 import signal
 from collections.abc import AsyncGenerator
+from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import msgspec
 
+from disk import jobthread
 from proto.errors import reason_of
-from proto.late import LateName
 from proto.sessions.keptlogs import BATCH_LENGTH, Batch, LogSearch, encode_batch
 from proto.system.fairslots import FairSlots
-from worker.children import Program, end_child, find_module, kill_child, start_child
-
-if TYPE_CHECKING:
-    import worker.keptlogs.searching
-else:
-    worker = LateName("worker")
+from worker.children import Program, end_child, kill_child, start_child
+from worker.keptlogs import searching
+from worker.keptlogs.scanning import TooLargeError
 
 SEARCHES_MAX = 16
 CPU_SECONDS_MAX = 120.0
 PAUSE_SECONDS = 10.0
 """A reader that has taken nothing for this long has paused."""
+_THREAD_BYTES_MAX, _THREAD_TASKS_MAX = 1 << 19, 64
 _WAIT_SECONDS_MAX = 20.0
 _LOOK_SECONDS = 0.5
-_PROGRAM = Program(find_module(worker.keptlogs.searching.main), niceness=5, memory_bytes=1 << 30)
+_PROGRAM = Program(searching.__name__, niceness=5, memory_bytes=1 << 30)
 
 
 class _Place:
@@ -54,7 +53,7 @@ class Searches:
 
     def __init__(self, root: Path, containers: Path) -> None:
         """Search the kept logs in `root`, and those of the containers in `containers`."""
-        self._arguments = (str(root), str(containers))
+        self._folders = (root, containers)
         self._slots = FairSlots(SEARCHES_MAX)
         self._places: set[_Place] = set()
 
@@ -68,7 +67,12 @@ class Searches:
             return
         self._places.add(place := _Place(caller))
         try:
-            child = await start_child(_PROGRAM, (*self._arguments, str(CPU_SECONDS_MAX)))
+            is_plain = not search.options.grep and len(search.tasks) <= _THREAD_TASKS_MAX
+            if is_plain and (found := await jobthread.begin(partial(self._read_small, search))):
+                self._release(place)
+                yield found
+                return
+            child = await start_child(_PROGRAM, [*map(str, self._folders), str(CPU_SECONDS_MAX)])
             try:
                 assert child.stdin is not None
                 child.stdin.write(msgspec.json.encode(search))
@@ -92,6 +96,13 @@ class Searches:
             yield _fail(f"it cannot run the search: {reason_of(error)}")
         finally:
             self._release(place)
+
+    def _read_small(self, search: LogSearch) -> bytes | None:
+        """Return all batches of a search; None if it needs a child process. This blocks."""
+        try:
+            return b"".join(searching.encode_results(*self._folders, search, _THREAD_BYTES_MAX))
+        except TooLargeError:
+            return None
 
     async def _acquire(self, caller: str) -> None:
         while True:

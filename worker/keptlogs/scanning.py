@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import os
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
@@ -17,6 +18,10 @@ _MARGIN_BYTES = 1 << 16
 """How much is read around the wanted part, for the other pieces of its first and last line."""
 _PROBE_BYTES = 1 << 15
 _WINDOW_GROWTH = 8
+
+
+class TooLargeError(Exception):
+    """A search would read more than its scanner may."""
 
 
 class Span(NamedTuple):
@@ -50,13 +55,14 @@ def _bisect(span: Span, time_ns: int) -> tuple[int, int]:
 class Scanner:
     """Searches logs. Several of its iterators may be open at once."""
 
-    def __init__(self, options: LogOptions) -> None:
-        """Prepare the search.
+    def __init__(self, options: LogOptions, bytes_max: float = math.inf) -> None:
+        """Prepare the search, which raises `TooLargeError` before it reads more than `bytes_max`.
 
         Raises:
             InvalidError: the pattern is not valid.
         """
         self._options = options
+        self._bytes_left = bytes_max
         self._matches = create_matcher(options.grep)
         self._finder = Finder(options.grep)
 
@@ -97,6 +103,9 @@ class Scanner:
             size *= _WINDOW_GROWTH
 
     def _read_candidates(self, spans: Sequence[Span]) -> Iterator[LogRecord]:
+        self._bytes_left -= sum(span.end - span.begin for span in spans)
+        if self._bytes_left < 0:
+            raise TooLargeError
         merger = logfile.Merger()
         for descriptor, begin, end, follows_gap in spans:
             if follows_gap and (time_ns := _read_time(descriptor, begin)):

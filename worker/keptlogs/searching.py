@@ -1,12 +1,13 @@
-"""The child process of a search: reads a `LogSearch`, and writes the results in batches.
+"""Carries out a `LogSearch`, and encodes the results in batches.
 
-It imports little, since its start is a large part of a search's time.
+It is also the program of a search's child process, and imports little to start quickly.
 """
 
 from __future__ import annotations
 
 import contextlib
 import heapq
+import math
 import os
 import resource
 import signal
@@ -45,8 +46,10 @@ class Search:
         problem: why some lines are missing; "" if none are.
     """
 
-    def __init__(self, root: Path, containers: Path, order: LogSearch) -> None:
-        """Prepare the search.
+    def __init__(
+        self, root: Path, containers: Path, order: LogSearch, bytes_max: float = math.inf
+    ) -> None:
+        """Prepare the search; `bytes_max` is as for `Scanner`.
 
         Raises:
             InvalidError: the pattern is not valid.
@@ -55,7 +58,7 @@ class Search:
         self._root = root
         self._containers = containers
         self._order = order
-        self._scanner = Scanner(order.options)
+        self._scanner = Scanner(order.options, bytes_max)
         self._kept: dict[str, Path] = {}
 
     def _open(self, task: WantedLog) -> list[int]:
@@ -139,26 +142,24 @@ class Search:
         return found
 
 
-def _write(batch: Batch) -> None:
-    sys.stdout.buffer.write(encode_batch(batch))
-    sys.stdout.buffer.flush()
-
-
-def _write_results(order: LogSearch) -> None:
+def encode_results(
+    root: Path, containers: Path, order: LogSearch, bytes_max: float = math.inf
+) -> Iterator[bytes]:
+    """Yield the batches of a search; `bytes_max` is as for `Scanner`."""
     clock = SystemClock()
     lines, size, sent_at = list[FoundLine](), 0, clock.monotonic()
     try:
-        search = Search(Path(sys.argv[2]), Path(sys.argv[3]), order)
+        search = Search(root, containers, order, bytes_max)
         for line in search.run():
             lines.append(line)
             size += len(line.data) + _LINE_OVERHEAD_BYTES
             if size >= _BATCH_BYTES or clock.monotonic() - sent_at >= _BATCH_SECONDS:
-                _write(Batch(lines))
+                yield encode_batch(Batch(lines))
                 lines, size, sent_at = [], 0, clock.monotonic()
         problem = search.problem
     except SwarmError as error:
         problem = error.message
-    _write(Batch(lines, is_last=True, problem=problem))
+    yield encode_batch(Batch(lines, is_last=True, problem=problem))
 
 
 def main() -> None:
@@ -166,5 +167,8 @@ def main() -> None:
     signal.setitimer(signal.ITIMER_PROF, float(sys.argv[4]))
     _, files_max = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (files_max, files_max))
+    order = msgspec.json.decode(sys.stdin.buffer.read(), type=LogSearch)
     with contextlib.suppress(BrokenPipeError):  # The daemon has ended.
-        _write_results(msgspec.json.decode(sys.stdin.buffer.read(), type=LogSearch))
+        for batch in encode_results(Path(sys.argv[2]), Path(sys.argv[3]), order):
+            sys.stdout.buffer.write(batch)
+            sys.stdout.buffer.flush()

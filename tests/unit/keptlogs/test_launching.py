@@ -4,6 +4,7 @@ import asyncio
 import base64
 import contextlib
 import random
+from unittest import mock
 
 import pytest
 
@@ -27,8 +28,8 @@ async def begin(tmp_path, monkeypatch):
     searches = launching.Searches(tmp_path / "kept", tmp_path)
     async with contextlib.AsyncExitStack() as stack:
 
-        def run(caller, grep=""):
-            search = LogSearch([WantedLog("t", "web", START, 0)], LogOptions(grep=grep))
+        def run(caller, grep="", tail=-1):
+            search = LogSearch([WantedLog("t", "web", START, 0)], LogOptions(grep=grep, tail=tail))
             output = searches.run(search, caller)
             stack.push_async_callback(output.aclose)
             return output
@@ -71,3 +72,13 @@ async def test_search_has_a_limit_on_cpu_time(begin, monkeypatch):
     assert "more than 0.3 s of CPU time" in (await finish(begin("bob", "[a-z].{900}!")))[1]
     monkeypatch.setattr(launching, "CPU_SECONDS_MAX", 60.0)
     assert await finish(begin("bob", ".")) == (LINES, "")
+
+
+@pytest.mark.parametrize(
+    ("grep", "tail", "children"), [("", 10, 0), (".", 10, 1), ("", LINES, 1), ("", -1, 1)]
+)
+async def test_only_a_few_plain_lines_are_read_without_a_child(begin, grep, tail, children):
+    """The lines that were read before it became too much do not appear twice."""
+    with mock.patch.object(launching, "start_child", wraps=launching.start_child) as start:
+        assert await finish(begin("bob", grep, tail)) == (LINES if tail < 0 else tail, "")
+    assert start.call_count == children
