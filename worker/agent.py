@@ -860,8 +860,8 @@ class Agent:
             return
         for update in updates:
             machine = self._table.machines.get(update.task_id)
-            is_tentative = machine is not None and machine.assignment.task.is_tentative
-            self._reporter.add(update.task_id, update.status, is_tentative=is_tentative)
+            assignment = None if machine is None else machine.assignment
+            self._reporter.add(update.task_id, update.status, assignment)
             self._tell_changed(update.task_id)
         if updates and self._proxy is not None:
             self._proxy.tasks_changed()

@@ -1,7 +1,8 @@
 """Sends the statuses of tasks to the manager: at once, or in batches if a report is running.
 
 Statuses on the way to RUNNING wait for a moment, since the next one mostly follows at once, and
-each report is a write on all managers. The exception is a READY for which an update waits.
+each report is a write on all managers. The exceptions are a READY for which an update waits, and
+a STARTING for which the client of `swarm run` does.
 
 Only the newest status of each task is sent. If a report fails, its statuses are sent again. If a
 status is lost all the same, the task table notices this by the `CompleteAssignments` of the next
@@ -20,9 +21,10 @@ from proto.clock import Clock
 from proto.errors import ResourceExhaustedError, SwarmError, UnavailableError, reason_of
 from proto.ids import NodeID, TaskID
 from proto.objects import TaskStatus
+from proto.services.choices import RUN_LABEL
 from proto.states import TaskState
 from proto.text import time_of_day
-from worker.api import DispatcherAccess, StatusUpdate
+from worker.api import Assignment, DispatcherAccess, StatusUpdate
 from worker.backoff import Backoff
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
@@ -68,13 +70,15 @@ class Reporter:
         """Whether the manager has stored all statuses."""
         return not self._pending
 
-    def add(self, task_id: TaskID, status: TaskStatus, *, is_tentative: bool = False) -> None:
-        """Add a status; it replaces an older one of the same task."""
+    def add(
+        self, task_id: TaskID, status: TaskStatus, assignment: Assignment | None = None
+    ) -> None:
+        """Add the status of a task, which replaces an older one."""
         older = self._pending.get(task_id)
         assert older is None or older.state <= status.state
         self._pending[task_id] = status
         self._wake.set()
-        if _is_urgent(status) or (is_tentative and status.state is TaskState.READY):
+        if _is_urgent(status) or (assignment is not None and _is_awaited(status, assignment)):
             self._is_urgent.set()
 
     def forget(self, task_id: TaskID) -> None:
@@ -138,3 +142,9 @@ class Reporter:
 
 def _is_urgent(status: TaskStatus) -> bool:
     return status.state >= TaskState.RUNNING
+
+
+def _is_awaited(status: TaskStatus, assignment: Assignment) -> bool:
+    if status.state is TaskState.STARTING:
+        return RUN_LABEL in assignment.spec.task.container.labels
+    return status.state is TaskState.READY and assignment.task.is_tentative

@@ -13,6 +13,7 @@ from msgspec.structs import replace
 from proto.errors import ResourceExhaustedError
 from proto.ids import TaskID
 from proto.objects import TaskStatus
+from proto.services.choices import RUN_LABEL
 from proto.states import TaskState
 from worker.api import Assignment
 from worker.backoff import SECONDS_MIN
@@ -94,6 +95,23 @@ def test_an_update_hears_at_once_that_its_task_is_prepared(play, assigned, is_te
         agent = await world.start()
         await world.until(T1, TaskState.READY)
         assert (now() - began < PASSING_SECONDS) == is_tentative
+        await world.stop(agent)
+
+    play(scenario)
+
+
+def test_the_client_of_a_run_hears_at_once_that_its_task_waits(play, assigned) -> None:
+    """No later status follows until it has connected."""
+
+    async def scenario(world) -> None:
+        now, given = asyncio.get_running_loop().time, assigned()
+        container = replace(given.spec.task.container, labels={RUN_LABEL: "web"})
+        spec = replace(given.spec, task=replace(given.spec.task, container=container))
+        world.manager.tasks[T1] = replace(given, spec=spec)
+        began = now()
+        agent = await world.start()
+        await world.until(T1, TaskState.STARTING)
+        assert now() - began < PASSING_SECONDS
         await world.stop(agent)
 
     play(scenario)
