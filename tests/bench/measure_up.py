@@ -1,6 +1,7 @@
 """Times a day's commands, and the upload of a project's data. Prints JSON, in seconds.
 
-`day` compares each command's time and result with Docker Compose's; see `workday.py`.
+`day` compares each command's time and result with Docker Compose's, and `everyday` the times of six
+of them over three kinds of connection; see `workday.py`.
 
 The data goes from a client over a manager's API port to a worker. `tar` takes the same two hops,
 each with TLS by `socat`, and ends with a sync. The upload's time is all that `swarm up -d` takes.
@@ -20,6 +21,7 @@ from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).parents[2]))
 
+PARTS = ("day", "everyday", "data")
 FILE_BYTES = 4_000_000
 
 
@@ -101,13 +103,13 @@ def main():
     parser = argparse.ArgumentParser(description=__doc__)
     for name, default in (("megabytes", 2000), ("files", 50_000), ("rounds", 3)):
         parser.add_argument(f"--{name}", type=int, default=default)
-    parser.add_argument("--only", choices=("day", "data"))
+    parser.add_argument("--only", nargs="+", choices=PARTS, default=PARTS)
     options = parser.parse_args()
     result = vars(options).copy()
     with run_cluster("up", 1, 1) as cluster, tempfile.TemporaryDirectory() as top:
-        if options.only != "data":
-            result["day"] = measure_day(cluster, Path(top), options.rounds)
-        if options.only != "day":
+        if set(options.only) != {"data"}:
+            result |= measure_day(cluster, Path(top), options.rounds, options.only)
+        if "data" in options.only:
             needs.program("socat")
             result |= measure(cluster, Path(top), options)
             result["ratio"] = round(result["up"] / result["tar"], 2)

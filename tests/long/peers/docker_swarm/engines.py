@@ -41,6 +41,7 @@ class DockerEngine:
     Attributes:
         host: the host; `host.exec` runs commands in it, and `host.address` is its IP address.
         role: `manager` or `worker`.
+        options: the additional options of dockerd's next start.
     """
 
     def __init__(
@@ -49,7 +50,7 @@ class DockerEngine:
         self._pulls = pulls
         self.host = host
         self.role = role
-        self._options = options
+        self.options = options
         self._log = host.root / "dockerd.log"
         self._process: subprocess.Popen[bytes] | None = None
 
@@ -79,7 +80,7 @@ class DockerEngine:
             environment["DOCKER_SERVICE_PREFER_OFFLINE_IMAGE"] = "1"
         with self._log.open("ab") as log:
             process = self._process = spawn(
-                self.host.enter([*_DOCKERD, *self._options]),
+                self.host.enter([*_DOCKERD, *self.options]),
                 environment=environment,
                 dies_with_us=False,  # it ends with the host
                 output=log,
