@@ -54,10 +54,6 @@ class DaemonError(SwarmError):
         return self.status == 404  # noqa: PLR2004 -- HTTP's number
 
 
-class OutputClosedError(Exception):
-    """The reader of the output has ended, as in `swarm … | head`, so no message is printed."""
-
-
 def joined(errors: list[SwarmError]) -> CommandError:
     """Return one error whose message has a line for each of these errors."""
     return CommandError("\n".join(error.message for error in errors))

@@ -14,11 +14,10 @@ import os
 import sys
 from typing import TYPE_CHECKING
 
-import click
-
-from cli.errors import CommandError, OutputClosedError
+from cli.dispatch import dispatch
+from cli.errors import CommandError
 from cli.groups.access import ACCESS_GROUPS, ACCESS_TABLES
-from cli.program import Console, Entry, LazyGroup, declare_command
+from cli.program import Entry, declare_command
 from proto.errors import SwarmError
 from proto.late import LateName
 from proto.text import printable_lines, system_reason
@@ -640,7 +639,7 @@ TABLES: dict[str, dict[str, Entry]]
 
 @functools.cache
 def _load_tables() -> dict[str, dict[str, Entry]]:
-    from cli.groups import alerts, backups, git, proxy, replication, repo, scanning, storage, trust  # noqa: PLC0415 -- see `_choose_program`
+    from cli.groups import alerts, backups, git, proxy, replication, repo, scanning, storage, trust  # noqa: PLC0415 -- see `dispatch`
 
     tables = {group: dict(entries) for group, entries in _BASIC_TABLES.items()}
     for feature in (alerts, backups, git, proxy, replication, repo, scanning, storage, trust):
@@ -656,78 +655,24 @@ def __getattr__(name: str) -> dict[str, dict[str, Entry]]:
     return _load_tables()
 
 
-@click.pass_context
-def _root(ctx: click.Context, host: str | None, context: str | None) -> None:
-    """Make the console for the command, with the daemon that --host or --context names."""
-    ctx.obj = Console(host or "", context or "")
-    ctx.call_on_close(ctx.obj.close)
-
-
-def _show_version(ctx: click.Context, _option: click.Parameter, *, wanted: bool) -> None:
-    if wanted and not ctx.resilient_parsing:
-        from proto.version import swarm_version  # noqa: PLC0415 -- rare
-
-        click.echo(f"Swarm version {swarm_version()}")
-        ctx.exit()
-
-
-def program() -> LazyGroup:
-    """Return the click group of the whole program."""
-    return _create_group(_load_tables())
-
-
-def _choose_program(words: list[str]) -> LazyGroup:
-    """Leave out the tables of features for a command such as `service ls`, to start sooner."""
-    match words:
-        case ["-H" | "--host" | "-c" | "--context", _, group, name, *_] | [group, name, *_]:
-            entry = _BASIC_TABLES.get(group, {}).get(name)
-            if group in _BASIC_TABLES["swarm"] and entry is not None and entry.module:
-                return _create_group(_BASIC_TABLES)
-        case _:
-            pass
-    return program()
-
-
-def _create_group(tables: dict[str, dict[str, Entry]]) -> LazyGroup:
-    return LazyGroup(
-        "swarm",
-        tables,
-        "swarm",
-        "A container orchestrator with Docker Swarm's commands",
-        params=[
-            click.Option(["-H", "--host"], metavar="string"),
-            click.Option(["-c", "--context"], metavar="string"),
-            click.Option(
-                ["-v", "--version"],
-                is_flag=True,
-                is_eager=True,
-                expose_value=False,
-                callback=lambda ctx, option, wanted: _show_version(ctx, option, wanted=wanted),
-            ),
-        ],
-        callback=_root,
-    )
-
-
 def run(arguments: list[str] | None = None) -> int:
     """Run a command line; return the exit code."""
     try:
-        group = _choose_program(sys.argv[1:] if arguments is None else arguments)
-        code = group.main(arguments, "swarm", standalone_mode=False)
+        dispatch(sys.argv[1:] if arguments is None else arguments, _BASIC_TABLES, _load_tables)
+        sys.stdout.flush()
     except SwarmError as error:
         return _report(error.message, error.exit_code if isinstance(error, CommandError) else 1)
-    except click.ClickException as error:
-        return _report(f"{error.format_message()}\n\nRun 'swarm --help' for more information", 125)
-    except KeyboardInterrupt, click.Abort:
+    except KeyboardInterrupt, EOFError:
+        sys.stderr.write("\n")
         return INTERRUPTED_EXIT_CODE
-    except OutputClosedError:
+    except BrokenPipeError:
         _discard_output()
         return PIPE_EXIT_CODE
     except Exception as error:  # the top: a bug must not show a traceback to a user
         if os.environ.get("SWARM_DEBUG"):
             raise
         return _report(_unexpected(error), 1)
-    return code if isinstance(code, int) else 0
+    return 0
 
 
 def _unexpected(error: Exception) -> str:
@@ -770,7 +715,3 @@ def main() -> None:
     # Skip Python's normal shutdown, which takes 7 of a command's 70 ms and does nothing useful
     # here.
     os._exit(code)
-
-
-if __name__ == "__main__":
-    main()

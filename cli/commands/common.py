@@ -5,19 +5,20 @@ from __future__ import annotations
 import sys
 import time
 from collections.abc import Callable, Container, Iterable, Mapping, Sequence
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from cli.connection.transport import filters
 from cli.errors import CommandError, DaemonError, joined
+from cli.output.views import Listing, Row, inspect, render
 from cli.parsing.flags import Flag, Flags, filter_pair, grouped, unsigned
 from cli.program import Console
 from proto.errors import SwarmError
-
-if TYPE_CHECKING:
-    from cli.output.views import Listing, Row
+from proto.services.labelhints import warn_of_labels
+from proto.states import TaskState
 
 POLL_SECONDS = 0.2
-_FIRST_POLL_SECONDS, _PAUSE_SHARE = 0.02, 0.1
+_FIRST_POLL_SECONDS, _PAUSE_SHARE = 0.01, 0.05
+_PROMPT_END_SECONDS = 1.0
 STALE_SECONDS_MAX = 60.0
 """How long a command waits for a manager whose answers may be stale."""
 UP_TO_DATE = {"_up-to-date": ["true"]}
@@ -96,8 +97,6 @@ def inspect_all(
     Raises:
         CommandError: at least one object does not exist.
     """
-    from cli.output.views import inspect  # noqa: PLC0415 -- only this command needs it
-
     found: list[Any] = []
     errors: list[SwarmError] = []
     for reference in references:
@@ -112,8 +111,6 @@ def inspect_all(
 
 def show(console: Console, flags: Flags, view: Listing, rows: Sequence[Row]) -> None:
     """Write a list in the format that --format and --quiet ask for."""
-    from cli.output.views import render  # noqa: PLC0415 -- only lists need it
-
     form, quiet = flags.text("format"), flags.is_on("quiet")
     if console.has_colours and form in {"", "table"} and not quiet:
         # The table has escaped what comes from others, and would lose its colours by `write`.
@@ -176,8 +173,6 @@ def own_node(console: Console, reference: str) -> str:
 
 def print_label_warnings(console: Console, labels: Iterable[str], kind: str) -> None:
     """Warn of misspelt labels on a kind of object for which the API returns no warnings."""
-    from proto.services.labelhints import warn_of_labels  # noqa: PLC0415 -- few commands set labels
-
     for warning in warn_of_labels(labels, kind, f"the {kind}"):
         console.warn(f"WARNING: {warning}")
 
@@ -213,9 +208,7 @@ def await_end(
         check: raises an error if they will not end.
         services: the IDs of those whose tasks count, for removed ones, which no filter can name.
     """
-    from proto.states import TaskState  # noqa: PLC0415 -- only with --wait
-
-    began = console.monotonic
+    began, down = console.monotonic, dict[str, str]()
     while True:
         places = {
             task.get("NodeID", "")
@@ -223,12 +216,13 @@ def await_end(
             if not TaskState[task["Status"]["State"].upper()].is_terminal
             if services is None or task["ServiceID"] in services
         }
-        nodes = console.engine.get("/nodes") if places else []
-        down = {
-            node["ID"]: node["Description"]["Hostname"]
-            for node in nodes
-            if node["Status"].get("State") == "down"
-        }
+        # Most containers end sooner, and need no list of the nodes.
+        if places and console.monotonic > began + _PROMPT_END_SECONDS:
+            down = {
+                node["ID"]: node["Description"]["Hostname"]
+                for node in console.engine.get("/nodes")
+                if node["Status"].get("State") == "down"
+            }
         if places <= down.keys():
             break
         check()

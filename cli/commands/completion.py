@@ -6,18 +6,18 @@ Nobody has asked for a message who presses the tabulator key: without a daemon t
 
 from __future__ import annotations
 
+import contextlib
 import signal
 import sys
 from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 from typing import Any
 
-import click
-
 from cli.connection.transport import filters
+from cli.dispatch import GLOBAL_FLAGS, HELP_FLAG, find_command
 from cli.errors import CommandError
-from cli.parsing.flags import FlagError, Flags
-from cli.program import HELP_FLAG, Command, Console, LazyGroup, Spec
+from cli.parsing.flags import FlagError, Flags, MissingValueError, parse
+from cli.program import Console, Spec, Tables
 from cli.shells import proposals, typed
 from cli.shells.typed import Proposal, Typed
 from proto.errors import SwarmError
@@ -26,9 +26,6 @@ from proto.parsing.names import NAMESPACE_LABEL
 ANSWER_SECONDS_MAX = 1.0
 SLOTS_OF_SERVICES_MAX = 10
 """Of so many services the slots are proposed as well; with more, the user has to type on."""
-
-_ROOT_VALUES = (["-c"], ["--context"], ["-H"], ["--host"])
-"""The options before the command behind which a value has to come."""
 
 _SHELLS = ("bash", "zsh", "fish")
 
@@ -58,7 +55,7 @@ def _complete(console: Console, _flags: Flags, arguments: list[str]) -> None:
         line = Typed(parts[:-1], parts[-1])
         if shell == "fish":
             line = line._replace(current=typed.read_line(line.current).current)
-    found = _proposed(line)
+    found = _proposed(console.load_tables(), line)
     how, words = found if found is not None else ("", [])
     if shell == "bash":
         lines = typed.for_bash(line, words)
@@ -67,50 +64,34 @@ def _complete(console: Console, _flags: Flags, arguments: list[str]) -> None:
     console.write("".join(f"{text}\n" for text in [how, *lines]))
 
 
-def _proposed(line: Typed) -> tuple[str, list[Proposal]] | None:
+def _proposed(tables: Tables, line: Typed) -> tuple[str, list[Proposal]] | None:
     """Return how the shell goes on, and what may stand at the cursor; None if nobody knows."""
-    root = click.get_current_context().find_root().command
-    assert isinstance(root, LazyGroup)
-    with click.Context(root, resilient_parsing=True) as context:
-        rest = root.make_parser(context).parse_args(list(line.words))[1]
-    given = line.words[: len(line.words) - len(rest)]
-    if not rest and (line.current.startswith("-") or given[-1:] in _ROOT_VALUES):
-        return "", _matching(_of_root(root, given), line.current)
-    with root.make_context("swarm", given, resilient_parsing=True) as context:
-        command: click.Command | None = root
-        while isinstance(command, LazyGroup) and rest:
-            command = command.get_command(context, rest.pop(0))
-        if command is None:
-            return None
-        if isinstance(command, LazyGroup):
-            return "", _matching(_members(command, context), line.current)
-        assert isinstance(command, Command)
-        assert root.callback is not None
-        root.callback(**context.params)
+    try:
+        flags, rest = parse(line.words, GLOBAL_FLAGS, interspersed=False)
+    except MissingValueError as error:
+        names = _names(Console(), proposals.CONTEXTS, "") if error.flag.name == "context" else []
+        return "", _matching([Proposal(name) for name in names], line.current)
+    except FlagError:
+        return None
+    if not rest and line.current.startswith("-"):
+        return "", _matching([Proposal(f"--{flag.name}") for flag in GLOBAL_FLAGS], line.current)
+    path, entry, rest = find_command(tables, rest)
+    if not entry.module:
+        rows = tables[entry.name].items()
+        members = [Proposal(name, row.summary) for name, row in rows if not row.hidden]
+        return None if rest else ("", _matching(members, line.current))
+    with contextlib.closing(Console(flags.text("host"), flags.text("context"))) as console:
         try:
-            return _of_command(context.obj, command, rest, line.current)
+            return _of_command(console, path[-1], entry.load(), rest, line.current)
         except FlagError:
             return None
 
 
-def _of_root(root: LazyGroup, given: Sequence[str]) -> list[Proposal]:
-    """Return the options that stand before the command, or the values of the last one."""
-    if given[-1:] in _ROOT_VALUES:
-        names = _names(Console(), proposals.CONTEXTS, "") if "c" in given[-1] else []
-        return [Proposal(name) for name in names]
-    return [Proposal(name) for option in root.params for name in option.opts if "--" in name]
-
-
-def _members(group: LazyGroup, context: click.Context) -> list[Proposal]:
-    return [Proposal(name, group.summary_of(name)) for name in group.list_commands(context)]
-
-
 def _of_command(
-    console: Console, command: Command, arguments: list[str], current: str
+    console: Console, command: str, spec: Spec, arguments: list[str], current: str
 ) -> tuple[str, list[Proposal]]:
-    spec = command.spec
     possible = proposals.possibilities(
-        command.name or "",
+        command,
         spec.usage,
         (*spec.flags, HELP_FLAG),
         arguments,

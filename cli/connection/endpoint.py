@@ -138,6 +138,8 @@ def _connect_tcp(
 
     host, port = split_port(address, "docker host", default=port)
     connection = socket.create_connection((host, port), seconds or None)
+    # Otherwise a request would wait a round trip for the acknowledgement of what went before it.
+    connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
     # Otherwise a stream would wait for ever for a manager that has lost its power.
     connection.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
     for name, value in _KEEPALIVE.items():

@@ -1,7 +1,8 @@
 """Sends requests to the daemon.
 
-Requests with short answers share one connection; each stream has its own. Every failure becomes a
-`CommandError` or a `DaemonError` with a message for the user.
+Requests with short answers share one connection, on which reads need not wait for each other. Each
+stream has its own. Every failure becomes a `CommandError` or a `DaemonError` with a message for the
+user.
 """
 
 from __future__ import annotations
@@ -10,21 +11,24 @@ import contextlib
 import json
 import os
 import socket
+from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from http.client import HTTPException, HTTPResponse
+from functools import partial
+from itertools import islice
 from typing import IO, Any, Self
 
 from cli.connection.endpoint import DaemonAddress, connection_with, endpoint_of
-from cli.connection.http import Connection, read_some
+from cli.connection.http import CHUNK_BYTES, Connection, HttpError, Request, Response
 from cli.errors import CommandError, DaemonError, UnreachableError
 from proto.clock import SystemClock
 from proto.sessions.managerlist import MANAGERS_HEADER
 
 API_VERSION = "1.56"
-CHUNK_BYTES = 1 << 16
 CONNECT_SECONDS_MAX = 20.0
 _IDLE_SECONDS_MAX = 30.0
 """For how long a connection is reused. The daemon closes it after 75 s, and many proxies sooner."""
+_PIPELINED_MAX = 16
+"""How many requests travel at once. They fit into a socket's buffer while the daemon writes."""
 ERROR_BYTES_MAX = 1 << 20
 BAD_REQUEST = 400
 # Source: RFC 7234, 5.5.1.
@@ -37,15 +41,25 @@ _DISK_WARNING = (
 )
 
 type Query = Mapping[str, str | None]
+type Answer = Callable[[], Any]
+"""Waits for the JSON in an answer, and raises what `Engine.call` does."""
+
+
+class _Exchange:
+    """A request on the shared connection, and its response once that has been read."""
+
+    def __init__(self, request: Request) -> None:
+        self.request = request
+        self.result: tuple[Response, bytes] | CommandError | None = None
 
 
 class DuplexStream:
     """A connection on which both sides send whatever they like, at any time."""
 
-    def __init__(self, connection: Connection, response: HTTPResponse) -> None:
+    def __init__(self, connection: Connection, response: Response) -> None:
         """Begin after the daemon's answer."""
         self._connection = connection
-        self._response = response
+        self.response = response
 
     def __enter__(self) -> Self:
         return self
@@ -60,8 +74,8 @@ class DuplexStream:
             CommandError: the connection broke.
         """
         try:
-            return read_some(self._response, CHUNK_BYTES)
-        except (OSError, HTTPException) as error:
+            return self.response.read_some()
+        except (OSError, HttpError) as error:
             raise UnreachableError(f"lost the connection to the swarm daemon: {error}") from error
 
     def write(self, data: bytes) -> None:
@@ -111,6 +125,10 @@ class Engine:
         self.on_managers: Callable[[str], None] | None = None
         self._warn = warn
         self._connection: Connection | None = None
+        # The requests that wait for their responses, of which the first ones have been sent.
+        self._waiting: deque[_Exchange] = deque()
+        self._sent_count = 0
+        self._is_proven = False
         self._clock, self._used_at = SystemClock(), 0.0
         version = os.environ.get("SWARM_API_VERSION") or os.environ.get("DOCKER_API_VERSION")
         self._prefix = f"/v{(version or API_VERSION).removeprefix('v')}" if is_versioned else ""
@@ -119,7 +137,11 @@ class Engine:
         """Close the connection, if there is one."""
         if self._connection is not None:
             self._connection.close()
-            self._connection = None
+        self._connection, self._sent_count, self._is_proven = None, 0, False
+
+    def ask(self, path: str, query: Query = {}) -> Answer:  # noqa: B006 -- never changed
+        """Prepare a GET request, which travels with all others up to the next wait."""
+        return self._queue("GET", path, query, None, {})
 
     def get(self, path: str, query: Query = {}) -> Any:  # noqa: B006 -- never changed
         """Send a GET request; return the JSON in the answer."""
@@ -155,39 +177,25 @@ class Engine:
             DaemonError: the daemon refused.
             CommandError: the daemon cannot be reached, or broke off.
         """
-        data = None if body is None else json.dumps(body).encode()
-        sent = dict(headers)
-        if data is not None:
-            sent["Content-Type"] = "application/json"
-        if self.on_managers is not None:
-            sent[MANAGERS_HEADER] = "1"
-        try:
-            response = self._send(method, path, query, data, sent)
-            text = response.read()
-            self._used_at = self._clock.wall()
-            self.unreachable_nodes = response.getheader("swarm-unreachable-nodes", "")
-            self._note_staleness(response)
-            if response.will_close:
-                self.close()
-        except (OSError, HTTPException) as error:
-            raise self._unreachable(error) from error
-        if (tell := self.on_managers) and (managers := response.getheader(MANAGERS_HEADER)):
-            self.on_managers = None
-            tell(managers)
-        return decoded(response.status, text)
+        if method == "GET":
+            return self._queue(method, path, query, body, headers)()
+        # Only a read may be sent again, so nothing else travels with other requests.
+        while self._waiting:
+            self._receive_next()
+        return self._queue(method, path, query, body, headers)()
 
     def header(self, path: str, query: Query, name: str) -> str:
         """Send a HEAD request; return a header of the answer. Errors are as for `call`."""
         connection = connection_with(self.endpoint)
         try:
-            connection.send("HEAD", self._address(path, query), None, {})
-            response = connection.receive()
-        except (OSError, HTTPException) as error:
+            connection.send(Request("HEAD", self._address(path, query), None, {}))
+            response = connection.receive_head()
+        except (OSError, HttpError) as error:
             raise self._unreachable(error) from error
         finally:
             connection.close()
         decoded(response.status, b"")
-        return response.getheader(name, "")
+        return response.headers.get(name.lower(), "")
 
     def stream(
         self,
@@ -199,6 +207,7 @@ class Engine:
         headers: Mapping[str, str] = {},
         more_query: str = "",
         pieces: Iterable[bytes] | None = None,
+        reuse: bool = False,
     ) -> Iterator[bytes]:
         """Send a request on a connection of its own, and yield the parts of the answer.
 
@@ -211,42 +220,42 @@ class Engine:
             more_query: more parameters, already encoded, whose names may occur more than once, such
                 as `&names=a&names=b`.
             pieces: a body that is no tar archive, in place of `upload`.
+            reuse: whether to take over the shared connection, which no other thread may be using.
 
         Raises:
             DaemonError: the daemon refused.
             CommandError: the daemon cannot be reached, or broke off.
         """
-        connection = connection_with(self.endpoint)
-        try:
-            body = pieces if upload is None else chunks(upload)
-            sent = dict(headers)
-            if upload is not None:
-                sent["Content-Type"] = "application/x-tar"
-            address = _add_query(self._address(path, query), more_query.removeprefix("&"))
-            self._request(connection, method, address, body, sent)
-            response = connection.receive()
-            if response.status >= BAD_REQUEST:
-                decoded(response.status, response.read(ERROR_BYTES_MAX))
-            self._note_staleness(response)
-            while chunk := read_some(response, CHUNK_BYTES):
-                yield chunk
-        except (OSError, HTTPException) as error:
-            raise self._unreachable(error) from error
-        finally:
-            connection.close()
+        body = pieces if upload is None else chunks(upload)
+        sent = {**headers, **({} if upload is None else {"Content-Type": "application/x-tar"})}
+        address = _add_query(self._address(path, query), more_query.removeprefix("&"))
+        with self._open_stream(Request(method, address, body, sent), reuse=reuse) as stream:
+            self._note_staleness(stream.response)
+            try:
+                while chunk := stream.response.read_some():
+                    yield chunk
+            except (OSError, HttpError) as error:
+                raise self._unreachable(error) from error
 
-    def duplex(self, path: str, body: object = None, *, query: Query = {}) -> DuplexStream:  # noqa: B006 -- never changed
+    def duplex(
+        self,
+        path: str,
+        body: object = None,
+        *,
+        query: Query = {},  # noqa: B006 -- never changed
+        reuse: bool = False,
+    ) -> DuplexStream:
         """Send a POST request on a connection of its own, which then connects both sides.
 
-        Raises:
-            DaemonError: the daemon refused.
-            CommandError: the daemon cannot be reached, or broke off.
+        The errors and `reuse` are as for `stream`.
         """
-        return self._opened("POST", path, query, json.dumps(body).encode())
+        data, headers = json.dumps(body).encode(), {"Content-Type": "application/json"}
+        request = Request("POST", self._address(path, query), data, headers)
+        return self._open_stream(request, reuse=reuse)
 
     def follow(self, path: str, query: Query) -> DuplexStream:
         """Send a GET request whose answer another thread can cut off; errors as for `duplex`."""
-        return self._opened("GET", path, query, None)
+        return self._open_stream(Request("GET", self._address(path, query), None, {}))
 
     def dial(self) -> Connection:
         """Open a connection on which the caller speaks HTTP itself; errors as for `call`."""
@@ -257,15 +266,19 @@ class Engine:
             raise self._unreachable(error) from error
         return connection
 
-    def _opened(self, method: str, path: str, query: Query, data: bytes | None) -> DuplexStream:
-        connection = connection_with(self.endpoint)
+    def _open_stream(self, request: Request, *, reuse: bool = False) -> DuplexStream:
+        connection = self._take_connection() if reuse else connection_with(self.endpoint)
         try:
-            headers = {} if data is None else {"Content-Type": "application/json"}
-            self._request(connection, method, self._address(path, query), data, headers)
+            try:
+                connection.send(request)
+            except BrokenPipeError, ConnectionResetError:
+                # The daemon may refuse an upload before it has read all of it; its answer says why.
+                if isinstance(request.body, bytes | None):
+                    raise
             response = connection.receive()
             if response.status >= BAD_REQUEST:
                 decoded(response.status, response.read(ERROR_BYTES_MAX))
-        except (OSError, HTTPException) as error:
+        except (OSError, HttpError) as error:
             connection.close()
             raise self._unreachable(error) from error
         except BaseException:
@@ -273,9 +286,9 @@ class Engine:
             raise
         return DuplexStream(connection, response)
 
-    def _note_staleness(self, response: HTTPResponse) -> None:
+    def _note_staleness(self, response: Response) -> None:
         """Count an answer that may be out of date, and warn, but only once for each command."""
-        warn, header = self._warn, response.getheader("warning", "")
+        warn, header = self._warn, response.headers.get("warning", "")
         if not header.startswith(STALE_CODE):
             return
         self.stale_answers += 1
@@ -285,42 +298,83 @@ class Engine:
             self._warn = None
             warn(_DISK_WARNING if header == STALE_DISK else STALE_WARNING)
 
-    def _send(
-        self, method: str, path: str, query: Query, body: bytes | None, headers: dict[str, str]
-    ) -> HTTPResponse:
-        address = self._address(path, query)
-        # The time of day also passes while a laptop sleeps.
-        if abs(self._clock.wall() - self._used_at) > _IDLE_SECONDS_MAX:
-            self.close()
-        if self._connection is not None:
-            try:
-                self._connection.send(method, address, body, headers)
-                return self._connection.receive()
-            except BrokenPipeError, ConnectionResetError:
-                # The daemon may have closed the connection because it was idle, and has then not
-                # taken the request. This is not certain, so only a GET request is repeated.
-                self._connection.close()
-                self._connection = None
-                if method != "GET":
-                    raise
-        self._connection = connection_with(self.endpoint)
-        self._request(self._connection, method, address, body, headers)
-        return self._connection.receive()
+    def _queue(
+        self, method: str, path: str, query: Query, body: object, headers: Mapping[str, str]
+    ) -> Answer:
+        data = None if body is None else json.dumps(body).encode()
+        sent = dict(headers)
+        if data is not None:
+            sent["Content-Type"] = "application/json"
+        if self.on_managers is not None:
+            sent[MANAGERS_HEADER] = "1"
+        exchange = _Exchange(Request(method, self._address(path, query), data, sent))
+        self._waiting.append(exchange)
+        return partial(self._await_answer, exchange)
 
-    @staticmethod
-    def _request(
-        connection: Connection,
-        method: str,
-        address: str,
-        body: bytes | Iterable[bytes] | None,
-        headers: dict[str, str],
-    ) -> None:
+    def _await_answer(self, exchange: _Exchange) -> Any:
+        while exchange.result is None:
+            self._receive_next()
+        if isinstance(exchange.result, CommandError):
+            raise exchange.result
+        response, text = exchange.result
+        self.unreachable_nodes = response.headers.get("swarm-unreachable-nodes", "")
+        self._note_staleness(response)
+        if (tell := self.on_managers) and (told := response.headers.get(MANAGERS_HEADER.lower())):
+            self.on_managers = None
+            tell(told)
+        return decoded(response.status, text)
+
+    def _receive_next(self) -> None:
+        """Send the waiting requests, and read one response. A failure is that of them all."""
+        exchange, may_repeat = self._waiting[0], False
         try:
-            connection.send(method, address, body, headers)
-        except BrokenPipeError, ConnectionResetError:
-            # The daemon may refuse an upload before it has read all of it. Then read its answer.
-            if body is None or isinstance(body, bytes):
-                raise
+            connection = self._use_connection()
+            # The daemon may have closed the connection because it was idle, and has then not taken
+            # the request. This is not certain, so only a GET request is repeated.
+            may_repeat = self._is_proven and exchange.request.method == "GET"
+            if not self._sent_count:
+                requests = [waiting.request for waiting in islice(self._waiting, _PIPELINED_MAX)]
+                connection.send(*requests)
+                self._sent_count = len(requests)
+            is_head = exchange.request.method == "HEAD"
+            response = connection.receive_head() if is_head else connection.receive()
+            may_repeat = False
+            exchange.result = response, response.read()
+        except (OSError, HttpError) as error:
+            if may_repeat and isinstance(error, BrokenPipeError | ConnectionResetError):
+                self.close()
+            else:
+                self._fail_waiting(self._unreachable(error))
+            return
+        except BaseException:
+            self._fail_waiting(CommandError("the request was interrupted"))
+            raise
+        self._waiting.popleft()
+        self._sent_count -= 1
+        self._used_at, self._is_proven = self._clock.wall(), True
+        if response.will_close:
+            self.close()
+
+    def _fail_waiting(self, error: CommandError) -> None:
+        self.close()
+        while self._waiting:
+            self._waiting.pop().result = error
+
+    def _use_connection(self) -> Connection:
+        # The time of day also passes while a laptop sleeps.
+        if self._is_proven and abs(self._clock.wall() - self._used_at) > _IDLE_SECONDS_MAX:
+            self.close()
+        if self._connection is None:
+            self._connection = connection_with(self.endpoint)
+        return self._connection
+
+    def _take_connection(self) -> Connection:
+        """Return the shared connection for a stream if it is free, and else a new one."""
+        if self._waiting:
+            return connection_with(self.endpoint)
+        connection, self._connection = self._use_connection(), None
+        self.close()
+        return connection
 
     def _address(self, path: str, query: Query) -> str:
         merged = {**self.common_query, **query}
@@ -347,7 +401,7 @@ class Engine:
             )
         if self.endpoint.has_tls and (advice := _tls_advice(self.endpoint.certificates, error)):
             return CommandError(f"Cannot connect to the swarm daemon at {self.host}: {advice}")
-        is_broken = isinstance(error, (BrokenPipeError, ConnectionResetError, HTTPException))
+        is_broken = isinstance(error, (BrokenPipeError, ConnectionResetError, HttpError))
         if isinstance(error, OSError) and not is_broken:
             return UnreachableError(f"Cannot connect to the swarm daemon at {self.host}: {error}")
         detail = str(error) or type(error).__name__

@@ -7,7 +7,6 @@ from typing import Any
 
 from cli.formats.service import ID_WIDTH, shown_image
 from cli.output.views import Listing, Row
-from proto.services.applicationwire import WireCondition
 
 _COLUMNS = ("Service", "State", "Replicas", "Address", "Reason")
 VIEW = Listing(
@@ -15,17 +14,17 @@ VIEW = Listing(
 )
 
 
-def format_row(name: str, service: Any, state: WireCondition, addresses: Sequence[str]) -> Row:
-    """Return the row of a service with a short name."""
+def format_row(name: str, service: Any, state: Any, addresses: Sequence[str]) -> Row:
+    """Return the row of a service with a short name; `state` is the JSON of `WireCondition`."""
     status, task = service["ServiceStatus"], service["Spec"]["TaskTemplate"]
     return {
         "ID": service["ID"][:ID_WIDTH],
         "Name": service["Spec"]["Name"],
         "Service": name,
         "Image": shown_image((task.get("ContainerSpec") or {}).get("Image", "")),
-        "State": state.label,
-        "Tone": state.tone,
+        "State": state["Label"],
+        "Tone": state["Tone"],
         "Replicas": f"{status['RunningTasks']}/{status['DesiredTasks']}",
         "Address": ", ".join(addresses),
-        "Reason": state.reason,
+        "Reason": state.get("Reason", ""),
     }

@@ -1,8 +1,8 @@
 """Parses command lines with the same rules for flags as Docker's client. Pure.
 
 `parse` accepts `--name=value`, `--name value`, `-pVALUE`, `-dq` and `--detach=false`. The last of
-these is the reason for a parser of our own, since click's does not accept it. No flag follows after
-`--`, nor after the first argument of a command whose further arguments are for the container, as in
+these is the reason for a parser of our own, since argparse rejects it. No flag follows after `--`,
+nor after the first argument of a command whose further arguments are for the container, as in
 `service create IMAGE COMMAND --flag`.
 """
 
@@ -141,6 +141,15 @@ class FlagError(CommandError):
         super().__init__(message, FLAG_EXIT_CODE)
 
 
+class UnknownFlagError(FlagError):
+    """The command has no such flag. `name` is the flag with its dashes."""
+
+    def __init__(self, message: str, name: str) -> None:
+        """Make the error."""
+        super().__init__(message)
+        self.name = name
+
+
 class MissingValueError(FlagError):
     """The command line ends behind a flag that needs a value.
 
@@ -213,7 +222,7 @@ class Scan:
         name, separator, value = argument[2:].partition("=")
         flag = self._long.get(name)
         if flag is None:
-            raise FlagError(f"unknown flag: --{name}{_near(name, self._long)}")
+            raise UnknownFlagError(f"unknown flag: --{name}{_near(name, self._long)}", f"--{name}")
         if separator:
             self._set(flag, value)
         elif not flag.kind:
@@ -229,7 +238,9 @@ class Scan:
             letter, letters = letters[0], letters[1:]
             flag = self._short.get(letter)
             if flag is None:
-                raise FlagError(f"unknown shorthand flag: '{letter}' in {argument}")
+                raise UnknownFlagError(
+                    f"unknown shorthand flag: '{letter}' in {argument}", f"-{letter}"
+                )
             if not flag.kind and not letters.startswith("="):
                 self._set(flag, "true")
                 continue

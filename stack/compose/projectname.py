@@ -11,6 +11,8 @@ from stack.report import Report
 from stack.variables.interpolation import Variables, expand
 
 PROJECT_NAME = "COMPOSE_PROJECT_NAME"
+_MAY_HAVE_NAME = re.compile(r"\bname\b|\\[xuU\r\n]")
+"""The word, or an escape that could spell it. The YAML parser takes long to load."""
 
 
 def find_project_name(
@@ -20,6 +22,8 @@ def find_project_name(
     if PROJECT_NAME in set(variables) and variables[PROJECT_NAME]:
         return variables[PROJECT_NAME]
     for path, text in reversed(files):
+        if not _MAY_HAVE_NAME.search(text):
+            continue
         value = read_document(text, path, Report()).value
         if isinstance(value, dict) and (name := expand(str(value.get("name") or ""), variables)):
             return name

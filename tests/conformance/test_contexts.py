@@ -42,7 +42,7 @@ def runner(program: str, configuration: Path) -> Run:
     others = ("DOCKER_HOST", "SWARM_HOST", "DOCKER_CONTEXT", "DOCKER_CERT_PATH")
     kept = {name: value for name, value in os.environ.items() if name not in others}
     command = (
-        [needs.program("docker")] if program == "docker" else [sys.executable, "-m", "cli.main"]
+        [needs.program("docker")] if program == "docker" else [sys.executable, "-m", "cli.start"]
     )
 
     def run(*arguments: str, **environment: str) -> tuple[int, str, str]:

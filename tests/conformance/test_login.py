@@ -71,7 +71,7 @@ def clients(docker: Docker, tmp_path: Path) -> dict[str, Run]:
 
         return run
 
-    return {"docker": runner("docker"), "swarm": runner(sys.executable, "-m", "cli.main")}
+    return {"docker": runner("docker"), "swarm": runner(sys.executable, "-m", "cli.start")}
 
 
 def configuration(folder: Path) -> Any:
@@ -152,7 +152,7 @@ async def test_a_person_is_asked_without_an_echo(
     """For the name, then for the password, which the terminal does not show."""
     controller, terminal = pty.openpty()
     process = await asyncio.create_subprocess_exec(
-        *(sys.executable, "-m", "cli.main", "login", locked_registry),
+        *(sys.executable, "-m", "cli.start", "login", locked_registry),
         env={
             **os.environ,
             "DOCKER_HOST": f"unix://{docker.path}",

@@ -8,7 +8,8 @@ import socket
 import threading
 
 from cli.commands.containers.targets import container_of
-from cli.connection.transport import CHUNK_BYTES, DuplexStream, Engine
+from cli.connection.http import CHUNK_BYTES
+from cli.connection.transport import DuplexStream, Engine
 from cli.errors import CommandError, DaemonError
 from cli.parsing.flags import Flag, Flags
 from cli.parsing.ports import parse_forwarded

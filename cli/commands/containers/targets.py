@@ -3,15 +3,17 @@
 from __future__ import annotations
 
 import contextlib
+from collections.abc import Callable
 from typing import Any
 
 from cli.commands import common
-from cli.connection.transport import filters, quoted
+from cli.connection.transport import Answer, filters, quoted
 from cli.errors import CommandError, DaemonError
 from cli.plans.selection import container_id, running_task, split_place
 from cli.program import Console
 
 _TASK_LABEL = "com.docker.swarm.task.id"
+_UPDATING = frozenset({"updating", "rollback_started"})
 
 
 def container_of(console: Console, reference: str) -> str:
@@ -39,23 +41,31 @@ def container_of(console: Console, reference: str) -> str:
 def _task(console: Console, reference: str) -> Any:
     """Return the task that a user means; it has a container."""
     if service := _get(console, f"/services/{quoted(reference)}"):
-        return _choose(console, reference, service)
+        return ask_for_task(console, reference, service)()
     name, place = split_place(reference)
     if place and (service := _get(console, f"/services/{quoted(name)}")):
-        return _choose(console, reference, service, place)
+        return ask_for_task(console, reference, service, place)()
     return running_task(reference, [console.engine.get(f"/tasks/{quoted(reference)}")])
 
 
-def _choose(console: Console, reference: str, service: Any, place: str = "") -> Any:
-    """Choose a task of a service; during an update, one of its new version if that has started."""
+def ask_for_task(
+    console: Console, reference: str, service: Any, place: str = ""
+) -> Callable[[], Any]:
+    """Return what chooses a task of a service: in an update, a new one if that has started."""
     chosen = {"service": [service["ID"]]}
-    nodes = common.node_names(console) if place and not place.isdigit() else {}
-    if (service.get("UpdateStatus") or {}).get("State") in {"updating", "rollback_started"}:
-        present = console.engine.get("/tasks", {"filters": filters(chosen | common.UP_TO_DATE)})
-        with contextlib.suppress(CommandError):  # None has, so the old version is all there is.
-            return running_task(reference, present, place, nodes)
-    tasks = console.engine.get("/tasks", {"filters": filters(chosen)})
-    return running_task(reference, tasks, place, nodes)
+    is_updating = (service.get("UpdateStatus") or {}).get("State") in _UPDATING
+    query = {"filters": filters(chosen | common.UP_TO_DATE)}
+    present: Answer = console.engine.ask("/tasks", query) if is_updating else list
+    tasks = console.engine.ask("/tasks", {"filters": filters(chosen)})
+
+    def choose() -> Any:
+        nodes = common.node_names(console) if place and not place.isdigit() else {}
+        if new := present():
+            with contextlib.suppress(CommandError):  # None has, so the old version is all there is.
+                return running_task(reference, new, place, nodes)
+        return running_task(reference, tasks(), place, nodes)
+
+    return choose
 
 
 def _get(console: Console, path: str) -> Any:

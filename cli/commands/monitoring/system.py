@@ -8,7 +8,8 @@ import socket
 import sys
 
 from cli.commands import common
-from cli.connection.transport import API_VERSION, CHUNK_BYTES
+from cli.connection.http import CHUNK_BYTES
+from cli.connection.transport import API_VERSION
 from cli.errors import CommandError
 from cli.formats.info import format_bundled, info_text, version_text
 from cli.parsing.flags import Flag, Flags
@@ -77,7 +78,7 @@ def _dial_stdio(console: Console, _flags: Flags, _arguments: list[str]) -> None:
 
     threading.Thread(target=send_input, daemon=True).start()
     try:
-        while data := connection.read_raw(CHUNK_BYTES):
+        while data := connection.read_raw():
             sys.stdout.buffer.write(data)
             sys.stdout.buffer.flush()
     except ConnectionResetError as error:

@@ -8,9 +8,10 @@ from collections.abc import Collection, Iterator, Sequence
 from http import HTTPStatus
 
 from cli.commands import common, habits
+from cli.commands.project.folder import find_folder
 from cli.commands.project.locating import FILE, LOCATING, Project, open_project
 from cli.commands.project.timeout import TIMEOUT, check_timeout
-from cli.commands.stacks.objects import fetch_project, stack_filter
+from cli.commands.stacks.objects import stack_filter
 from cli.commands.stacks.stack import REMOVE, is_followed, remove_objects
 from cli.commands.volumetrash import print_removal
 from cli.connection.choice import chosen_context
@@ -97,8 +98,6 @@ def _find_extent(console: Console, flags: Flags, project: Project, names: Sequen
     """Return what the arguments name, or else what the files have; without files, everything."""
     extent, stack = Extent(), project.stack
     if project.folder or FILE.name in flags:
-        from cli.commands.project.folder import find_folder  # noqa: PLC0415 -- slow to load
-
         folder = project.folder or find_folder(flags)
         assert folder is not None, "a file that is named and missing is an error"
         try:
@@ -123,10 +122,13 @@ def _describe_objects(console: Console, project: Project, *, is_whole: bool) -> 
         yield f"services{', with their revisions' * is_whole}: {', '.join(project.services)}"
     if not is_whole:
         return
-    for kind in ("networks", "secrets", "configs"):
-        if found := console.engine.get(f"/{kind}", stack_filter(project.stack)):
+    query, kinds = stack_filter(project.stack), ("networks", "secrets", "configs")
+    answers = {kind: console.engine.ask(f"/{kind}", query) for kind in kinds}
+    follows_git = is_followed(console, project.stack)
+    for kind, answer in answers.items():
+        if found := answer():
             yield f"{kind}: {len(found)}"
-    if is_followed(console, project.stack):
+    if follows_git:
         yield "the deployments from its git repository"
 
 
@@ -156,7 +158,7 @@ def _plan_volumes(
         project.stack, listed, console.engine.get("/services"), extent.external
     )
     volumes = limit_volumes(volumes, project.services.values(), extent)
-    rows = fetch_project(console, project.stack)["Mounts"] if volumes else ()
+    rows = project.fetch_stored()["Mounts"] if volumes else ()
     places = {name_place(row["Volume"]) for row in rows}
 
     def is_folder(name: str) -> bool:

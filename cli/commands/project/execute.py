@@ -13,7 +13,8 @@ from cli.commands import habits
 from cli.commands.nodeflag import NODE, with_node
 from cli.commands.project.locating import FILE, NAME
 from cli.commands.project.targets import INDEX, find_container
-from cli.connection.transport import CHUNK_BYTES, DuplexStream, Engine, quoted
+from cli.connection.http import CHUNK_BYTES
+from cli.connection.transport import DuplexStream, Engine, quoted
 from cli.errors import CommandError
 from cli.output import terminal
 from cli.output.logstream import FrameReader

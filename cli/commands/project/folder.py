@@ -2,23 +2,18 @@
 
 from __future__ import annotations
 
-import contextlib
-from typing import TYPE_CHECKING, NamedTuple, override
+from typing import Any, NamedTuple, override
 
+from cli.commands.stacks.files import load_stack, survey_files
 from cli.commands.stacks.finding import FoundFiles, NoFilesError, find_files, name_project
 from cli.commands.stacks.inputs import Inputs
-from cli.commands.stacks.objects import fetch_deployed_files, fetch_project
+from cli.commands.stacks.objects import fetch_deployed_files
 from cli.commands.stacks.origin import find_origin, name_folder
-from cli.errors import CommandError
 from cli.parsing.flags import Flags
 from cli.program import Console
 from proto.deployments.projects import is_same_project
 from proto.text import printable
-
-if TYPE_CHECKING:
-    from stack.loading.manifest import Manifest
-
-# ruff: noqa: PLC0415 -- Most commands need only the name, and the loader would double their time.
+from stack.loading.manifest import Manifest
 
 
 class QuietConsole(Console):
@@ -40,9 +35,9 @@ class ProjectFolder(NamedTuple):
     flags: Flags
     named_stack: str = ""
 
-    def find_obstacle(self, console: Console) -> str:
-        """Return why the stack is not this project's; "" if it is."""
-        stored, directory = fetch_project(console, self.stack), self.found.directory
+    def find_obstacle(self, console: Console, stored: Any) -> str:
+        """Return why the stack with this `WireStoredProject` is not this project's; "" if it is."""
+        directory = self.found.directory
         if stored["Origin"] == name_folder(directory) or is_same_project(
             stored["Origin"], find_origin(directory), lambda: self._is_deployed(console)
         ):
@@ -50,27 +45,16 @@ class ProjectFolder(NamedTuple):
         origin = printable(stored["Origin"], 1000)
         return f"belongs to another project ({origin})" if origin else "has other files"
 
-    def check_stack(self, console: Console) -> None:
-        """Refuse a stack that has this project's name, but belongs to another."""
-        if fact := self.find_obstacle(console):
-            raise CommandError(
-                f"stack {self.stack} {fact}: if you mean that stack, add -p {self.stack}"
-            )
-
     def survey(self, console: Console) -> Manifest:
         """Return the manifest with all profiles; raises as `survey_files`."""
-        from cli.commands.stacks.files import survey_files
-
         return survey_files(console, self.found, self.stack)
 
     def _is_deployed(self, console: Console) -> bool:
         """Tell whether the stack's newest revision has these compose files."""
         if not (deployed := fetch_deployed_files(console, self.stack)):
             return False
-        from cli.commands.stacks.files import load_stack
-
-        with contextlib.closing(QuietConsole.beside(console)) as quiet:
-            loaded = load_stack(quiet, self.flags, stack=self.stack, found=self.found)
+        quiet = QuietConsole.within(console)
+        loaded = load_stack(quiet, self.flags, stack=self.stack, found=self.found)
         return sorted(deployed.values()) == sorted(loaded.texts.values())
 
 

@@ -9,6 +9,7 @@ from cli.commands import common, habits
 from cli.commands.project.locating import LOCATING, Project, open_project
 from cli.commands.project.timeout import TIMEOUT, check_timeout
 from cli.commands.services import moving
+from cli.commands.services.create import RESTART as RESTART_SERVICE
 from cli.commands.stacks.outcome import Outcome
 from cli.commands.stacks.wait import await_stack
 from cli.consent import with_consent
@@ -79,8 +80,6 @@ def start_services(
     console: Console, flags: Flags, project: Project, wanted: Collection[Any]
 ) -> None:
     """Start the stopped services and restart the others, each after those that it depends on."""
-    from cli.commands.services.create import RESTART as RESTART_SERVICE  # noqa: PLC0415 -- slow
-
     for services in order_services(project.stack, wanted):
         for service in services:
             spec = moving.START if is_stopped(service) else RESTART_SERVICE

@@ -5,19 +5,19 @@ from __future__ import annotations
 import contextlib
 import os
 from collections.abc import Sequence
+from functools import cache, partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import Any, NamedTuple
 
 from cli.commands.common import ENV_FILE
-from cli.commands.stacks.objects import checked_name, stack_filter
+from cli.commands.project.folder import ProjectFolder, find_folder
+from cli.commands.stacks.objects import ask_for_project, checked_name, fetch_project, stack_filter
+from cli.connection.transport import Answer
 from cli.errors import CommandError
 from cli.parsing.flags import Flag, Flags
 from cli.program import Console
 from proto.text import did_you_mean
 from stack.loading.filenames import DEFAULT_FILES
-
-if TYPE_CHECKING:
-    from cli.commands.project.folder import ProjectFolder
 
 NAME = Flag("project-name", "string", "Name of the stack (default: this folder's project)", "p")
 FILE = Flag("file", "strings", "Path to a Compose file (default compose.yaml)", "f", many=True)
@@ -25,16 +25,24 @@ LOCATING = (NAME, FILE, ENV_FILE)
 
 
 class Project(NamedTuple):
-    """A stack, the JSON of its services by their short names, and the folder that has named it."""
+    """A stack, the JSON of its services by their short names, and the folder that has named it.
+
+    `fetch_stored` returns the JSON of `WireStoredProject`.
+    """
 
     stack: str
     services: dict[str, Any]
+    fetch_stored: Answer
     folder: ProjectFolder | None = None
 
     def check(self, console: Console) -> None:
         """Refuse a stack that only has the same name as the folder's project."""
-        if self.folder is not None and self.services:
-            self.folder.check_stack(console)
+        if self.folder is None or not self.services:
+            return
+        if fact := self.folder.find_obstacle(console, self.fetch_stored()):
+            raise CommandError(
+                f"stack {self.stack} {fact}: if you mean that stack, add -p {self.stack}"
+            )
 
     def select(self, names: Sequence[str]) -> dict[str, Any]:
         """Return the services with some short or full names; without names, all.
@@ -57,8 +65,6 @@ def locate_project(console: Console, flags: Flags) -> Project | None:
     """Return the project that the flags or the folder name, unchecked; None if they name none."""
     folder = None
     if NAME.name not in flags and (flags.has_any(FILE.name, ENV_FILE.name) or may_have_files()):
-        from cli.commands.project.folder import find_folder  # noqa: PLC0415 -- slow to load
-
         folder = find_folder(flags)
     stack = (
         folder.stack if folder else flags.get(NAME.name, os.getenv("COMPOSE_PROJECT_NAME") or None)
@@ -70,14 +76,16 @@ def locate_project(console: Console, flags: Flags) -> Project | None:
 
 def read_project(console: Console, stack: str, folder: ProjectFolder | None = None) -> Project:
     """Return a stack as it is now."""
-    found = console.engine.get("/services", {**stack_filter(checked_name(stack)), "status": "true"})
+    query = {**stack_filter(checked_name(stack)), "status": "true"}
+    stored = ask_for_project(console, stack) if folder else partial(fetch_project, console, stack)
+    found = console.engine.get("/services", query)
     services = {}
     # A service that was given the stack's label may have the short name of another as its name.
     for service in sorted(found, key=lambda row: row["Spec"]["Name"].startswith(f"{stack}_")):
         name = service["Spec"]["Name"]
         short = name.removeprefix(f"{stack}_")
         services[name if short in services else short] = service
-    return Project(stack, dict(sorted(services.items())), folder)
+    return Project(stack, dict(sorted(services.items())), cache(stored), folder)
 
 
 def open_project(console: Console, flags: Flags) -> Project:

@@ -97,7 +97,7 @@ def _read_project(
 
 def _read(engine: Engine, path: str, query: _Query, more: str = "") -> Iterator[list[LogLine]]:
     reader, has_times = FrameReader(), bool(query["timestamps"])
-    for data in engine.stream("GET", path, query, more_query=more):
+    for data in engine.stream("GET", path, query, more_query=more, reuse=True):
         yield [parse_line(text, with_timestamp=has_times) for _, text in reader.feed(data)]
         if reader.problem:
             raise CommandError(f"error from daemon in stream: {reader.problem}")

@@ -2,24 +2,21 @@
 
 from __future__ import annotations
 
-from functools import cache, partial
+from functools import partial
 from http import HTTPStatus
 from typing import Any
 
-import msgspec
-
 from cli.commands import common, habits
 from cli.commands.project.locating import LOCATING, open_project
-from cli.commands.stacks.addresses import describe_ports, find_address
+from cli.commands.stacks.addresses import await_address, describe_ports
+from cli.connection.transport import Answer
 from cli.errors import DaemonError
 from cli.formats.project import VIEW, format_row
 from cli.parsing.flags import Flag, Flags
 from cli.program import Console, Spec
 from proto.errors import InvalidError
-from proto.monitoring.alertwire import ALERTS_PATH
-from proto.services.applicationwire import APPLICATIONS_PATH, WireApplication, WireCondition
 
-_UNKNOWN = WireCondition(label="Unknown", tone="plain")
+_UNKNOWN = {"State": {"Label": "Unknown", "Tone": "plain"}}
 
 
 def _parse_status(text: str) -> str:
@@ -48,28 +45,32 @@ def _list(console: Console, flags: Flags, arguments: list[str]) -> None:
     if flags.is_on("services"):
         console.write("".join(f"{name}\n" for name in services))
         return
-    listed = _fetch_details(console, APPLICATIONS_PATH, "states", {"stack": project.stack})
+    # The modules that name these paths would load msgspec, which adds a fifth to the run time.
+    applications = console.engine.ask("/applications/v1", {"stack": project.stack})
+    alerts = console.engine.ask("/alerts/v1/alerts")
+    has_ports = any(service["Endpoint"].get("Ports") for service in services.values())
+    find_node = partial(await_address, console.engine.ask("/info")) if has_ports else str
     known = {
-        row.id: row
-        for application in msgspec.convert(listed, list[WireApplication])
-        for row in application.services
+        row["ID"]: row
+        for application in _await_details(console, applications, "states")
+        for row in application["Services"]
     }
-    find_node, rows = cache(partial(find_address, console)), []
+    rows = []
     for name, service in services.items():
-        row = known.get(service["ID"])
-        addresses = [*(row.addresses if row else ()), *describe_ports(service, find_node)]
-        rows.append(format_row(name, service, row.state if row else _UNKNOWN, addresses))
+        row = known.get(service["ID"], _UNKNOWN)
+        addresses = [*row.get("Addresses", ()), *describe_ports(service, find_node)]
+        rows.append(format_row(name, service, row["State"], addresses))
     common.show(console, flags, VIEW, rows)
     # The alert of a node or a network stands for those of the services that it affects.
-    for alert in _fetch_details(console, ALERTS_PATH, "alerts", {}):
+    for alert in _await_details(console, alerts, "alerts"):
         if alert["Severity"] == "critical" and not alert["Object"].startswith("service/"):
             console.warn(f"warning: {alert['Summary']}")
 
 
-def _fetch_details(console: Console, path: str, what: str, query: dict[str, str]) -> list[Any]:
+def _await_details(console: Console, answer: Answer, what: str) -> list[Any]:
     """Return a list, or warn that the user may not see it."""
     try:
-        return list(console.engine.get(path, query))
+        return list(answer())
     except DaemonError as error:
         if error.status != HTTPStatus.FORBIDDEN:
             raise

@@ -11,7 +11,7 @@ from cli.commands.project.folder import ProjectFolder, QuietConsole
 from cli.commands.project.locating import Project
 from cli.commands.stacks.deploy import deploy, prepare_deployment
 from cli.commands.stacks.inputs import Inputs
-from cli.commands.stacks.objects import fetch_project, stack_path
+from cli.commands.stacks.objects import stack_path
 from cli.commands.stacks.preflight import build_trial, list_problems
 from cli.commands.stacks.stack import is_followed
 from cli.errors import CommandError, DaemonError, UnreachableError
@@ -35,7 +35,7 @@ def ready_service(
     hint = f"; for the deployed version, run swarm run {stack}_{name}" * (service is not None)
     has_dependencies = not flags.is_on("no-deps")
     selection = Selection([name], has_dependencies, keeps_running=True, run=name)
-    if service and not _is_from_folder(console, stack):
+    if service and (project.fetch_stored()["Meaning"] != "compose" or is_followed(console, stack)):
         console.warn(f"warning: this runs the deployed {name}, without the files of this folder")
         return False
     try:
@@ -70,16 +70,11 @@ def ready_service(
     return True
 
 
-def _is_from_folder(console: Console, stack: str) -> bool:
-    return fetch_project(console, stack)["Meaning"] == "compose" and not is_followed(console, stack)
-
-
 def _plan(console: Console, folder: ProjectFolder, selection: Selection) -> Any:
     """Return the changes that the files would make to the selected services and the run's own."""
-    with contextlib.closing(QuietConsole.beside(console)) as quiet:
-        stack, loaded, conversion, builds = prepare_deployment(
-            quiet, folder.flags, folder.named_stack, selection, Inputs()
-        )
+    stack, loaded, conversion, builds = prepare_deployment(
+        QuietConsole.within(console), folder.flags, folder.named_stack, selection, Inputs()
+    )
     deferred = set(loaded.part.deferred) - {f"{stack}_{selection.run}"}
     loaded = loaded._replace(part=loaded.part._replace(deferred=deferred))
     if problems := list_problems(loaded, conversion):

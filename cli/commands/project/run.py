@@ -6,11 +6,11 @@ import contextlib
 import re
 import shlex
 import sys
-import time
 from typing import Any
 
-from cli.commands import habits
+from cli.commands import common, habits
 from cli.commands.project.execute import choose_streams
+from cli.commands.project.folder import find_folder
 from cli.commands.project.lifecycle import start_services
 from cli.commands.project.locating import (
     FILE,
@@ -21,6 +21,7 @@ from cli.commands.project.locating import (
     may_have_files,
     read_project,
 )
+from cli.commands.project.readying import ready_service
 from cli.commands.project.runstream import RunStream
 from cli.connection.transport import filters, quoted
 from cli.errors import CommandError, DaemonError
@@ -33,7 +34,6 @@ from proto.errors import SwarmError
 from proto.ids import TaskID, container_id_of
 from proto.services.runwire import RUNS_PATH
 
-_POLL_SECONDS_MIN, _POLL_SECONDS_MAX = 0.02, 0.5
 _QUIET_SECONDS = 2.0
 _ENDED = frozenset({"complete", "shutdown", "failed", "rejected", "remove", "orphaned"})
 
@@ -101,17 +101,13 @@ def _apply_files(console: Console, flags: Flags, project: Project, name: str) ->
     folder = project.folder
     is_full = any(row["Spec"]["Name"] == name for row in project.services.values())
     if not is_full and folder is None and (FILE.name in flags or may_have_files()):
-        from cli.commands.project.folder import find_folder  # noqa: PLC0415 -- slow to load
-
         folder = find_folder(flags)
-        if folder and project.services and folder.find_obstacle(console):
+        if folder and project.services and folder.find_obstacle(console, project.fetch_stored()):
             folder = None  # With -p, a stack can be named from anywhere.
     if is_full or folder is None:
         if flags.is_on("build"):
             raise CommandError("--build needs the project's folder, and the service's short name")
         return project
-    from cli.commands.project.readying import ready_service  # noqa: PLC0415 -- slow to load
-
     is_changed = ready_service(console, flags, project, folder, name)
     return read_project(console, project.stack) if is_changed else project
 
@@ -128,8 +124,7 @@ def _start_dependencies(console: Console, project: Project, service: Any) -> Non
 
 def _await_task(console: Console, run: Any, name: str) -> TaskID:
     """Return the run's task once it waits for this client, and say what takes so long."""
-    pause, told, reason = _POLL_SECONDS_MIN, "", "it was removed"
-    quiet_until = console.monotonic + _QUIET_SECONDS
+    began, told, reason = console.monotonic, "", "it was removed"
     while True:
         try:
             tasks = console.engine.get("/tasks", {"filters": filters({"service": [run["ID"]]})})
@@ -144,16 +139,15 @@ def _await_task(console: Console, run: Any, name: str) -> TaskID:
             reason = status.get("Err") or status.get("Message") or status["State"]
             if status["State"] in _ENDED:
                 raise CommandError(f"the task of service {name} has not started: {reason}")
-            if reason != told and console.monotonic > quiet_until:
+            if reason != told and console.monotonic > began + _QUIET_SECONDS:
                 console.warn(f"{name}: {(told := reason)}")
-        time.sleep(pause)
-        pause = min(pause * 1.3, _POLL_SECONDS_MAX)
+        common.pause_polling(console, began)
 
 
 def _converse(console: Console, task_id: TaskID, *, has_terminal: bool, has_input: bool) -> int:
     size = dict(zip("hw", map(str, terminal.size()), strict=True)) if has_terminal else {}
     path = f"/containers/{container_id_of(task_id)}/run"
-    with console.engine.duplex(path, {}, query=size) as connection:
+    with console.engine.duplex(path, {}, query=size, reuse=True) as connection:
         stream = RunStream(connection)
         with terminal.passed_on(stream.resize) if has_terminal else contextlib.nullcontext():
             return stream.until_exit(has_input=has_input)
@@ -161,7 +155,7 @@ def _converse(console: Console, task_id: TaskID, *, has_terminal: bool, has_inpu
 
 def _remove(console: Console, run: Any) -> None:
     try:
-        console.again().engine.delete(f"{RUNS_PATH}/{run['ID']}")
+        console.engine.delete(f"{RUNS_PATH}/{run['ID']}")
     except SwarmError as error:
         if not (isinstance(error, DaemonError) and error.is_not_found):
             console.warn(f"warning: the cluster removes job {run['Name']} later: {error.message}")

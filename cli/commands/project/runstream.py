@@ -8,7 +8,8 @@ import sys
 import threading
 import time
 
-from cli.connection.transport import CHUNK_BYTES, DuplexStream
+from cli.connection.http import CHUNK_BYTES
+from cli.connection.transport import DuplexStream
 from cli.errors import CommandError
 from cli.output import terminal
 from proto.clock import SystemClock

@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from http import HTTPStatus
+from typing import Any
 
-from cli.commands.containers.targets import container_of
+from cli.commands.containers.targets import ask_for_task, container_of
 from cli.commands.project.locating import FILE, NAME, Project, locate_project, open_project
 from cli.connection.transport import quoted
 from cli.errors import CommandError, DaemonError, UnreachableError
 from cli.parsing.flags import Flag, Flags, unsigned
-from cli.plans.selection import split_place
+from cli.plans.selection import container_id, split_place
 from cli.program import Console
 from proto.errors import SwarmError
 
@@ -23,7 +25,8 @@ def find_container(console: Console, flags: Flags, reference: str) -> str:
     # The --env-file of `exec` is for its command.
     chosen = Flags({key: flags[key] for key in (NAME.name, FILE.name) if key in flags})
     if chosen:
-        return container_of(console, _expand(open_project(console, chosen), reference))
+        _, choose_task = _ask_project(console, open_project(console, chosen), reference)
+        return container_id(choose_task())
     try:
         project = locate_project(console, chosen)
     except UnreachableError:
@@ -36,7 +39,7 @@ def find_container(console: Console, flags: Flags, reference: str) -> str:
             raise CommandError(f"{error.message}\n{hint}") from error
     if project is None or project.services.keys().isdisjoint(_list_names(reference)):
         return container_of(console, reference)
-    full = _expand(project, reference)
+    full, choose_task = _ask_project(console, project, reference)
     if full != reference and (kind := _find_namesake(console, reference)):
         console.warn(
             f"warning: {reference} is the {kind} of that name, not this project's {full}: for "
@@ -45,27 +48,31 @@ def find_container(console: Console, flags: Flags, reference: str) -> str:
         return container_of(console, reference)
     if full != reference:
         project.check(console)
-    return container_of(console, full)
+    return container_id(choose_task())
 
 
 def _list_names(reference: str) -> tuple[str, str]:
     return reference, split_place(reference)[0]
 
 
-def _expand(project: Project, reference: str) -> str:
-    """Put the full name into `SERVICE[.SLOT]`."""
-    name = reference if reference in project.services else split_place(reference)[0]
+def _ask_project(
+    console: Console, project: Project, reference: str
+) -> tuple[str, Callable[[], Any]]:
+    """Return `SERVICE[.SLOT]` with the full name, and what chooses its task."""
+    name, place = (reference, "") if reference in project.services else split_place(reference)
     (service,) = project.select([name]).values()
-    return str(service["Spec"]["Name"]) + reference.removeprefix(name)
+    full = str(service["Spec"]["Name"]) + reference.removeprefix(name)
+    return full, ask_for_task(console, full, service, place)
 
 
 def _find_namesake(console: Console, reference: str) -> str:
     """Return the kind of object that has this full name. An ID that begins with `db` is none."""
     paths = [("service", name, f"/services/{quoted(name)}") for name in _list_names(reference)]
     paths.append(("container", reference, f"/containers/{quoted(reference)}/json"))
-    for kind, name, path in dict.fromkeys(paths):
+    answers = [(kind, name, console.engine.ask(path)) for kind, name, path in dict.fromkeys(paths)]
+    for kind, name, answer in answers:
         try:
-            found = console.engine.get(path)
+            found = answer()
         except DaemonError as error:
             if error.status not in {
                 HTTPStatus.NOT_FOUND,

@@ -6,6 +6,7 @@ from collections.abc import Callable, Iterator, Mapping
 from http import HTTPStatus
 from typing import Any
 
+from cli.connection.transport import Answer
 from cli.errors import DaemonError
 from cli.program import Console
 from proto.services.portaddresses import read_addresses
@@ -27,8 +28,13 @@ def describe_ports(service: Mapping[str, Any], node: Callable[[], str]) -> Itera
 
 def find_address(console: Console) -> str:
     """Return the address of the node that is asked; "*" if the user may not know it."""
+    return await_address(console.engine.ask("/info"))
+
+
+def await_address(info: Answer) -> str:
+    """Do as `find_address`, given the request for `/info`."""
     try:
-        return str(console.engine.get("/info")["Swarm"].get("NodeAddr") or "*")
+        return str(info()["Swarm"].get("NodeAddr") or "*")
     except DaemonError as error:
         if error.status != HTTPStatus.FORBIDDEN:
             raise

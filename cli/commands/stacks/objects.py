@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any
 
-from cli.connection.transport import filters, quoted
+from cli.connection.transport import Answer, filters, quoted
 from cli.errors import CommandError, DaemonError
 from cli.program import Console
 from proto.deployments.stacks import check_stack_name
@@ -49,7 +49,12 @@ def stack_path(stack: str, operation: str) -> str:
 
 def fetch_project(console: Console, stack: str) -> Any:
     """Return the JSON of `WireStoredProject`."""
-    return console.engine.get(stack_path(stack, "project"))
+    return ask_for_project(console, stack)()
+
+
+def ask_for_project(console: Console, stack: str) -> Answer:
+    """Do as `fetch_project`, along with the next request."""
+    return console.engine.ask(stack_path(stack, "project"))
 
 
 def fetch_deployed_files(console: Console, stack: str) -> Any:

@@ -152,10 +152,9 @@ def _remove(console: Console, flags: Flags, arguments: list[str]) -> None:
     def remove(stack: str) -> None:
         query = stack_filter(checked_name(stack))
         was_followed = _unfollow(console, stack)
-        found = {
-            noun: console.engine.get(f"/{noun}s", query)
-            for noun in ("service", "secret", "config", "network")
-        }
+        nouns = ("service", "secret", "config", "network")
+        answers = {noun: console.engine.ask(f"/{noun}s", query) for noun in nouns}
+        found = {noun: answer() for noun, answer in answers.items()}
         if not any(found.values()) and not was_followed:
             raise CommandError(f"nothing found in stack: {stack}")
         remove_objects(console, stack, found)

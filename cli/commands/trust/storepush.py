@@ -6,8 +6,8 @@ import json
 from collections.abc import Iterable
 from contextlib import closing
 from http import HTTPStatus
-from http.client import HTTPException
 
+from cli.connection.http import HttpError, Request
 from cli.connection.transport import Engine, decoded
 from cli.errors import CommandError, DaemonError
 from cli.program import Console
@@ -49,10 +49,10 @@ def _request(
     headers = {"Accept": layout.OCI_MANIFEST} if body is None else {"Content-Type": media_type}
     with closing(engine.dial()) as connection:
         try:
-            connection.send(method, path, body, headers)
+            connection.send(Request(method, path, body, headers))
             response = connection.receive()
             data = response.read(layout.MANIFEST_BYTES_MAX)
-        except (OSError, HTTPException) as error:
+        except (OSError, HttpError) as error:
             raise CommandError(f"lost the connection to the swarm daemon: {error}") from error
     if method == "GET" and response.status == HTTPStatus.NOT_FOUND:
         return None

@@ -35,7 +35,7 @@ class Client:
         self, *arguments: str, stdin: str = "", timeout: float = 60
     ) -> subprocess.CompletedProcess[str]:
         """Run `swarm` to its end."""
-        return self.run(sys.executable, "-m", "cli.main", *arguments, stdin=stdin, timeout=timeout)
+        return self.run(sys.executable, "-m", "cli.start", *arguments, stdin=stdin, timeout=timeout)
 
     def run(
         self, *command: str, stdin: str = "", timeout: float = 60
@@ -54,7 +54,7 @@ class Client:
     def start(self, *arguments: str) -> subprocess.Popen[str]:
         """Start `swarm` and leave it running; it can be interrupted even if the tests cannot."""
         return subprocess.Popen(
-            ["env", "--default-signal=INT", sys.executable, "-m", "cli.main", *arguments],
+            ["env", "--default-signal=INT", sys.executable, "-m", "cli.start", *arguments],
             stdout=subprocess.PIPE,
             stderr=subprocess.PIPE,
             text=True,

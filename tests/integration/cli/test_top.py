@@ -129,7 +129,7 @@ def test_a_shell_has_the_terminal(swarm: Client, service: Callable[..., str]) ->
     """`e` leads into the task, and its end back to the screen."""
     service("shop", command=("sleep", "1000"))
     environment = swarm.environment | {"TERM": "xterm"}
-    terminal = Terminal([sys.executable, "-m", "cli.main", "top"], environment)
+    terminal = Terminal([sys.executable, "-m", "cli.start", "top"], environment)
     try:
         terminal.read_until("shop.1")
         terminal.type("e")
@@ -147,7 +147,7 @@ def test_a_shell_has_the_terminal(swarm: Client, service: Callable[..., str]) ->
 def test_a_daemon_that_hangs_holds_nobody(swarm: Client, node: Host) -> None:
     """The screen says that there is no answer, and can be left."""
     terminal = Terminal(
-        [sys.executable, "-m", "cli.main", "top"], swarm.environment | {"TERM": "xterm"}
+        [sys.executable, "-m", "cli.start", "top"], swarm.environment | {"TERM": "xterm"}
     )
     daemon = node.daemon
     assert daemon is not None

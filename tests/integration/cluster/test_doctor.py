@@ -16,7 +16,7 @@ ROWS = "--format={{.Networks}}|{{.Nodes}}|{{.Kind}}"
 def run_swarm(cluster, *arguments, host="m1"):
     """Run a command of `swarm` on a host; return its exit code and its whole output."""
     done = subprocess.run(
-        (sys.executable, "-m", "cli.main", *arguments),
+        (sys.executable, "-m", "cli.start", *arguments),
         env={"SWARM_HOST": f"unix://{cluster.host(host).socket}"},
         capture_output=True,
         text=True,

@@ -23,7 +23,7 @@ def swarm(cluster, *arguments):
     """Run the program `swarm` on the manager; return what it prints."""
     host = f"unix://{cluster.host('m1').socket}"
     done = subprocess.run(
-        [sys.executable, "-m", "cli.main", "-H", host, *arguments],
+        [sys.executable, "-m", "cli.start", "-H", host, *arguments],
         capture_output=True,
         text=True,
         timeout=60,

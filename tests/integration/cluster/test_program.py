@@ -26,7 +26,7 @@ def cluster(make_cluster, rootfs):
 def line(cluster, name, *arguments):
     """Return the command line of `swarm` for a host's daemon."""
     host = f"unix://{cluster.host(name).socket}"
-    return [sys.executable, "-m", "cli.main", "-H", host, *arguments]
+    return [sys.executable, "-m", "cli.start", "-H", host, *arguments]
 
 
 def run(cluster, name, *arguments, data=b""):

@@ -142,8 +142,7 @@ def replace_kernel():
         "os.statvfs": _measure_disk,
     }
     with contextlib.ExitStack() as stack:
-        # With another language, click searches the disk for translations in each command.
-        stack.enter_context(mock.patch.dict(os.environ, no_proxy="*", NO_PROXY="*", LANGUAGE="C"))
+        stack.enter_context(mock.patch.dict(os.environ, no_proxy="*", NO_PROXY="*"))
         for name, model in models.items():
             stack.enter_context(mock.patch(name, model))
         # The length of a random signature would change where a power cut tears the log.

@@ -140,6 +140,7 @@ def test_the_command_imports_little(tmp_path):
     (tmp_path / "Dockerfile").write_text("FROM scratch")
     heavy = ("msgspec", "asyncio", "subprocess", "tarfile", "re2", "stack", "typing_extensions")
     code = (
+        "from cli.start import defer_imports; defer_imports();"
         "import sys; from cli import main;"
         f"main.run(['-H', 'unix://{tmp_path}/none', 'build', '-t', 'a:1', '{tmp_path}']);"
         f"print([name for name in {heavy} if name in sys.modules])"

@@ -16,7 +16,6 @@ from cli import main
 from cli.commands import completion
 from cli.commands.services import flags as service_flags
 from cli.commands.services import service
-from cli.program import Command, LazyGroup
 from cli.shells import proposals
 from cli.shells.proposals import Possibilities, possibilities
 from cli.shells.typed import Proposal, Typed, for_bash, for_fish, for_zsh, read_line
@@ -99,27 +98,21 @@ def test_flags_are_proposed_once() -> None:
 
 def test_every_operand_is_known() -> None:
     """A word for a kind of object in any usage has a source of names."""
-    root = main.program()
     no_names = {"COMMAND", "ARG", "HOST", "HOST:PORT", "TARGET_IMAGE[:TAG", "SHELL"}
     no_names |= {"LOCAL_PORT:]PORT", "REVISION", "ACTION", "OBJECT", "CODE", "URL"}
     no_names |= {"VULNERABILITY", "WEBHOOK", "REGISTRY", "DOMAIN", "ALERT", "TARGET", "SNAPSHOT"}
     no_names |= {"TEMPLATE", "FOLDER", "WORD"}
-    context = main.click.Context(root, info_name="swarm")
-    for table in main.TABLES:
-        group = root
-        for word in () if table == "swarm" else table.split():
-            group = group.get_command(context, word)
-        assert isinstance(group, LazyGroup)
-        for name in main.TABLES[table]:
-            command = group.get_command(context, name)
-            if not isinstance(command, Command):
+    for table, entries in main.TABLES.items():
+        for name, entry in entries.items():
+            if not entry.module:
                 continue
-            usage = command.spec.usage.partition("\n")[0].removeprefix("[OPTIONS]").split()
+            spec = entry.load()
+            usage = spec.usage.partition("\n")[0].removeprefix("[OPTIONS]").split()
             for index, form in enumerate(usage):
                 words = {part.strip("[]().-") for part in form.split("|")} - {""}
                 if words <= no_names or form == "[--]":
                     continue
-                found = proposals.of_operand("", command.spec.usage, ["x"] * index)
+                found = proposals.of_operand("", spec.usage, ["x"] * index)
                 assert found.kinds or found.words, f"{table} {name}: {form}"
 
 
@@ -133,6 +126,7 @@ def test_every_kind_has_a_source() -> None:
 def test_completion_loads_little(tmp_path: Path) -> None:
     """A key press does not wait for the reader of compose files, nor for the template engine."""
     code = (
+        "from cli.start import defer_imports; defer_imports();"
         "import io, sys; from cli import main;"
         "sys.stdin = io.TextIOWrapper(io.BytesIO(b' =\\0swarm stack deploy -\\0'));"
         "main.run(['__complete', 'bash']);"

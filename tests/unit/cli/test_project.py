@@ -9,6 +9,8 @@ from cli.help_sections import DESTRUCTIVE, SECTIONS
 from cli.plans.projects import IN_USE, StackVolume, choose_volumes, order_services
 from proto.parsing.names import NAMESPACE_LABEL
 from proto.services.states import ServiceFacts, decide_state
+from stack.compose.projectname import find_project_name
+from stack.variables.interpolation import Variables
 
 _NO_NODE = (("node", "no suitable node"),)
 
@@ -93,3 +95,19 @@ def test_no_suggestion_is_destructive(line, capsys):
     assert main.run(line.split()) == 1
     suggestion = capsys.readouterr().err.splitlines()[0].partition("did you mean")[2]
     assert DESTRUCTIVE.isdisjoint(suggestion.strip("?").split())
+
+
+@pytest.mark.parametrize(
+    ("text", "name"),
+    [
+        ("services: {web: {hostname: a, container_name: b}}", "folder"),
+        ("networks: {default: {name: other}}", "folder"),
+        ("\ufeffname: shop\r\n", "shop"),
+        ('{"name": "shop"}', "shop"),
+        ('"n\\x61me": shop', "shop"),
+        ("x-a: &a {name: shop}\n<<: *a", "shop"),
+    ],
+)
+def test_a_projects_name_is_found_however_it_is_written(text, name):
+    """A file without the word is not parsed."""
+    assert find_project_name([("compose.yaml", text)], Variables({}), "/srv/folder") == name

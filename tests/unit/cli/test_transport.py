@@ -19,6 +19,7 @@ from cli import main
 from cli.connection.endpoint import DaemonAddress
 from cli.connection.transport import Engine, decoded, filters, quoted
 from cli.errors import CommandError, DaemonError
+from cli.program import Console, Spec
 from engine.server.listeners import KEEPALIVE_SECONDS_MAX
 from manager.authority.root import create_root
 from proto.clock import SystemClock
@@ -97,6 +98,59 @@ def test_an_idle_connection_that_was_closed_is_made_again(serve: Callable[..., s
     engine = Engine(serve(replying(b"[1]"), replying(b"[2]")))
     assert engine.get("/a") == [1]
     assert engine.get("/b") == [2]
+    engine.close()
+
+
+def test_reads_travel_together(serve):
+    """Each gets its own answer or error, in whatever order they are awaited."""
+
+    def answer(connection):
+        assert head(connection).count(b"GET ") == 3
+        for status, body in ((200, b"[1]"), (404, b"[2]"), (200, b"[3]")):
+            connection.sendall(b"HTTP/1.1 %d X\r\nContent-Length: 3\r\n\r\n%b" % (status, body))
+
+    engine = Engine(serve(answer))
+    first, second = engine.ask("/a"), engine.ask("/b")
+    assert (engine.get("/c"), first()) == ([3], [1])
+    with pytest.raises(DaemonError, match=r"\[2\]"):
+        second()
+    engine.close()
+
+
+def test_reads_that_a_closing_server_has_left_are_sent_again(serve):
+    """A proxy may take one request on each connection."""
+    engine = Engine(serve(replying(b"[1]"), replying(b"[2]"), replying(b"[3]")))
+    answers = [engine.ask(path) for path in ("/a", "/b", "/c")]
+    assert [answer() for answer in answers] == [[1], [2], [3]]
+    engine.close()
+
+
+def test_a_write_waits_for_the_reads_before_it(serve):
+    """They could be sent again, and it could not. A read that nobody awaits does no harm."""
+    engine = Engine(serve(replying(b"[1]", b"[2]")))
+    engine.ask("/a")
+    assert engine.post("/b") == [2]
+    engine.close()
+
+
+def test_a_lost_connection_fails_all_reads_that_wait(serve):
+    """None of them gets the answer to a later request."""
+    engine = Engine(serve(head, replying(b"[3]")))
+    first, second = engine.ask("/a"), engine.ask("/b")
+    with pytest.raises(CommandError, match="lost the connection"):
+        first()
+    assert engine.get("/c") == [3]
+    with pytest.raises(CommandError, match="lost the connection"):
+        second()
+    engine.close()
+
+
+def test_a_stream_can_take_the_shared_connection(serve):
+    """Later requests make a new one."""
+    engine = Engine(serve(replying(b"[1]", b"lines"), replying(b"[2]")))
+    assert engine.get("/a") == [1]
+    assert b"".join(engine.stream("GET", "/logs", {}, reuse=True)) == b"lines"
+    assert engine.post("/b") == [2]
     engine.close()
 
 
@@ -226,12 +280,12 @@ def test_hosts_are_chosen_by_flag_then_environment(monkeypatch: pytest.MonkeyPat
     """-H, SWARM_HOST, DOCKER_HOST, the default."""
     monkeypatch.delenv("SWARM_HOST", raising=False)
     monkeypatch.delenv("DOCKER_HOST", raising=False)
-    assert main.Console().engine.host == "unix:///run/swarm/docker.sock"
+    assert Console().engine.host == "unix:///run/swarm/docker.sock"
     monkeypatch.setenv("DOCKER_HOST", "unix:///d")
-    assert main.Console().engine.host == "unix:///d"
+    assert Console().engine.host == "unix:///d"
     monkeypatch.setenv("SWARM_HOST", "unix:///s")
-    assert main.Console().engine.host == "unix:///s"
-    assert main.Console("unix:///f").engine.host == "unix:///f"
+    assert Console().engine.host == "unix:///s"
+    assert Console("unix:///f").engine.host == "unix:///f"
 
 
 def test_a_host_that_is_none_is_refused() -> None:
@@ -295,54 +349,40 @@ def test_an_interrupt_is_quiet(
 
 def test_every_command_exists() -> None:
     """Each entry of the table names a module and a declaration."""
-    root = main.program()
-    context = main.click.Context(root, info_name="swarm", obj=main.Console("unix:///x"))
-    for name in main.TABLES["swarm"]:
-        command = root.get_command(context, name)
-        assert command is not None
-        if isinstance(command, main.LazyGroup):
-            for inner in main.TABLES[name]:
-                assert command.get_command(context, inner) is not None
+    for entries in main.TABLES.values():
+        for entry in entries.values():
+            assert isinstance(entry.load(), Spec) if entry.module else main.TABLES[entry.name]
 
 
-def test_commands_import_little(tmp_path: Path) -> None:
-    """The start of a list command loads neither the template engine nor heavy libraries."""
-    code = (
-        "import sys; from cli import main; main.run(['service', 'ls']);"
-        "print(sorted(m for m in sys.modules if m.partition('.')[0] in "
-        "('msgspec', 'rich', 'aiohttp', 'asyncio', 'structlog', 'shlex', 'typing_extensions')"
-        "or m.startswith('proto.')))"
-    )
+def list_imports(folder: Path, *words: str) -> set[str]:
+    """Return the modules that a command loads until it finds that there is no daemon."""
     done = subprocess.run(
-        [sys.executable, "-c", code],
+        [sys.executable, "-X", "importtime", "-m", "cli.start", *words],
         capture_output=True,
         text=True,
-        env={**os.environ, "SWARM_HOST": f"unix://{tmp_path}/none"},
-        check=True,
+        cwd=folder,
+        env={**os.environ, "SWARM_HOST": f"unix://{folder}/none"},
+        check=False,
         timeout=30,
     )
-    assert done.stdout.splitlines()[-1] == str(
-        [
-            f"proto.{name}"
-            for name in (
-                *("clock", "errors", "images", "images.references", "late"),
-                *("parsing", "parsing.units", "parsing.units.durations"),
-                *("sessions", "sessions.managerlist", "text"),
-            )
-        ]
-    )
+    assert "Cannot connect" in done.stderr
+    return {line.rpartition("| ")[2].strip() for line in done.stderr.splitlines()}
+
+
+@pytest.mark.parametrize("line", ["service ls", "ps", "logs web", "exec web true", "stop"])
+def test_commands_import_little(tmp_path: Path, line: str) -> None:
+    """They need neither heavy libraries nor the compose loader, only the stack's name."""
+    (tmp_path / "compose.yaml").write_text("services: {web: {image: web, hostname: web}}")
+    found = list_imports(tmp_path, *line.split())
+    assert "cli.connection.transport" in found
+    heavy = {"msgspec", "asyncio", "inspect", "dataclasses", "http.client", "ssl", "yaml"}
+    assert found & {*heavy, "stack.loading.manifest", "cli.groups.git", "cli.helptext"} == set()
 
 
 def test_a_project_is_named_without_the_compose_loader(tmp_path: Path) -> None:
-    """`ps`, `logs`, `exec` and `stop` need only the stack's name."""
+    """The key `name` needs the YAML parser alone."""
     (tmp_path / "compose.yaml").write_text("name: shop\nservices: {web: {image: web}}")
-    code = (
-        "import sys; from cli.commands.project.folder import Flags, find_folder;"
-        "print(find_folder(Flags()).stack,"
-        "sys.modules.keys() & {'stack.loading.manifest', 'proto.objects', 'tarfile'})"
-    )
-    found = subprocess.check_output([sys.executable, "-c", code], cwd=tmp_path, text=True)
-    assert found == "shop set()\n"
+    assert list_imports(tmp_path, "ps") & {"yaml", "stack.loading.manifest", "msgspec"} == {"yaml"}
 
 
 @pytest.mark.parametrize(
