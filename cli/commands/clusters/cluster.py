@@ -306,7 +306,7 @@ _SETTINGS = (
         "refuse-harm",
         "",
         "Refuse changes that cost data or protection, unless they are accepted (true|false) "
-        "(default true in a new cluster)",
+        "(default true)",
         "",
         boolean,
     ),
