@@ -10,10 +10,13 @@ from msgspec.structs import replace
 
 from manager.store.tables import View
 from manager.store.volumes.replicated.rows import has_only_own_drivers
+from proto.containers.capabilities import kernel_name
+from proto.containers.hostaccess import host_access_of
 from proto.objects import Driver, ServiceSpec, TaskSpec
 from proto.sessions.assignments import ISOLATED_LABEL
 
 _LOCAL_LOG_DRIVERS = frozenset({"", "json-file", "local", "none", "journald"})
+_UNSAFE_CAPABILITIES = frozenset({"ALL", "CAP_NET_ADMIN", "CAP_SYS_ADMIN", "CAP_SYS_MODULE"})
 _LOCAL_FILE_SYSTEMS = frozenset({"", "none", "bind", "tmpfs", "ext4", "xfs", "btrfs"})
 
 
@@ -25,9 +28,18 @@ def find_way_out(view: View, task: TaskSpec) -> str:
             return "it uses the host's network"
         if network is not None and network.spec.driver in {"macvlan", "ipvlan"}:
             return f"its network {network.spec.name} is part of the node's own"
+    added = map(kernel_name, task.container.capability_add)
+    if host_access_of(task.container.labels).has_host_ids or _UNSAFE_CAPABILITIES & set(added):
+        return "its privileges would let it lift the isolation"
+    return _find_outside_mount(task)
+
+
+def _find_outside_mount(task: TaskSpec) -> str:
     if not has_only_own_drivers(task):
         return "it has a volume of a plugin"
     for mount in task.container.mounts:
+        if mount.type == "bind" and mount.source.endswith((".sock", ".socket")):
+            return f"it uses the host's socket {mount.source}"
         if mount.volume_driver.options.get("type", "") not in _LOCAL_FILE_SYSTEMS:
             return f"its volume at {mount.target} may be on another machine"
     return ""

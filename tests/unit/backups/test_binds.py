@@ -19,7 +19,16 @@ from manager.store.backup_sets import get_keys
 from manager.store.services.trial_isolation import find_way_out, isolate_spec
 from manager.store.volumes.paths import describe_lost_paths
 from proto.errors import InvalidError, NotFoundError
-from proto.objects import BackupJob, BackupSet, Driver, Mount, Node, Service
+from proto.objects import (
+    BackupJob,
+    BackupSet,
+    ContainerSpec,
+    Driver,
+    Mount,
+    Node,
+    Service,
+    TaskSpec,
+)
 from proto.states import TaskState
 from proto.volumes.bindlabels import check_bind_labels
 from proto.volumes.hostpaths import pin
@@ -237,6 +246,23 @@ def test_trial_mounts_no_volume_of_another_machine(story, driver, can_leave):
     """It would write to the original's data."""
     spec = spec_of("db", mounts=(Mount(source="db", target="/data", volume_driver=driver),))
     assert bool(find_way_out(story.view, spec.task)) == can_leave
+
+
+@pytest.mark.parametrize(
+    ("fields", "can_leave"),
+    [
+        ({"labels": {"swarm.privileged": "true"}}, True),
+        ({"labels": {"swarm.pid": "host"}}, True),
+        ({"capability_add": ("net_admin",)}, True),
+        ({"capability_add": ("CAP_IPC_LOCK",)}, False),
+        ({"mounts": (Mount(type="bind", source="/var/run/docker.sock", target="/s"),)}, True),
+        ({"mounts": (Mount(type="bind", source="/srv/www", target="/www"),)}, False),
+    ],
+)
+def test_trial_starts_no_task_that_could_lift_its_rules(story, fields, can_leave):
+    """A VPN client would change the firewall, and a socket starts containers outside it."""
+    task = TaskSpec(container=ContainerSpec(image="web:1", **fields))
+    assert bool(find_way_out(story.view, task)) == can_leave
 
 
 def test_trial_ships_no_logs(story):
