@@ -1,4 +1,4 @@
-"""Hides the values of variables in responses about containers.
+"""Hides the values of variables in responses about containers, and the passwords of volumes.
 
 The manager that knows the caller's grants does this, also for another node's response.
 """
@@ -6,6 +6,7 @@ The manager that knows the caller's grants does this, also for another node's re
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Iterable
 from http import HTTPStatus
 from typing import Any
 
@@ -19,9 +20,16 @@ from engine.gate.rights import rights_of
 from engine.gate.route import NODE_PARAMETER
 from engine.http.requests import backend_of
 from engine.schema.exceptions import Json
-from manager.access.actions import READ_VALUES
+from manager.access.actions import HOST_ACCESS, READ_VALUES
 from manager.access.rights import Rights
-from manager.access.values import HIDDEN, hide_env, hide_words, reads_collection, reads_spec
+from manager.access.values import (
+    HIDDEN,
+    hide_env,
+    hide_options,
+    hide_words,
+    reads_collection,
+    reads_spec,
+)
 from manager.store import View
 from proto.access.collections import ROOT
 from proto.errors import UnavailableError
@@ -72,13 +80,29 @@ def _conceal(request: web.Request, action: str, answer: Any) -> None:
     elif action == "container.inspect":
         if not _reads(request, answer, answer["Config"].get("Labels")):
             _hide_details(answer)
+    elif action in {"volume.list", "volume.inspect"}:
+        _hide_passwords(request, (answer["Volumes"] or ()) if "Volumes" in answer else [answer])
     else:
         if action == "system.df":
-            usage = answer.get("ContainerUsage") or {}
-            answer = [*(answer.get("Containers") or ()), *(usage.get("Items") or ())]
+            _hide_passwords(request, _list_usage(answer, "Volume"))
+            answer = _list_usage(answer, "Container")
         for row in answer:
             if not _reads(request, row, row.get("Labels")):
                 row["Command"] = _hide_line(row["Command"])
+
+
+def _list_usage(answer: Json, kind: str) -> list[Json]:
+    """Return the objects of a kind in both forms of `/system/df`."""
+    usage = answer.get(f"{kind}Usage") or {}
+    return [*(answer.get(f"{kind}s") or ()), *(usage.get("Items") or ())]
+
+
+def _hide_passwords(request: web.Request, volumes: Iterable[Json]) -> None:
+    rights = rights_of(request)
+    for volume in (row for row in volumes if row.get("Options")):
+        path = volume.get("Collection", ROOT)
+        if not (rights.allows(READ_VALUES, path) or rights.allows(HOST_ACCESS, path)):
+            volume["Options"] = hide_options(volume["Options"])
 
 
 def _reads(request: web.Request, container: Json, labels: Json | None) -> bool:
@@ -112,3 +136,7 @@ def _hide_details(container: Json) -> None:
     config["Entrypoint"] = config["Entrypoint"] and hide_words(config["Entrypoint"], 1)
     if test := (config.get("Healthcheck") or {}).get("Test"):
         config["Healthcheck"]["Test"] = hide_words(test, 1)
+    for mount in container["HostConfig"].get("Mounts") or ():
+        driver = (mount.get("VolumeOptions") or {}).get("DriverConfig") or {}
+        if driver.get("Options"):
+            driver["Options"] = hide_options(driver["Options"])

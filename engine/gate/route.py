@@ -123,7 +123,7 @@ class Route(msgspec.Struct, frozen=True):
         reaches_nodes: whether a manager sends it to the node that `NODE_PARAMETER` names.
         is_stream: whether the response may last as long as the client likes. Like an upload, it
             does not count towards the limit of requests in progress.
-        has_values: whether the response has the commands or variables of containers.
+        has_values: whether the response has containers' commands or variables, or volumes' options.
         extra_seconds: how much longer than usual a manager waits for the leader's response.
     """
 

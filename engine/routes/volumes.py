@@ -339,7 +339,13 @@ _VOLUME = in_path("volume", "name", _lookup, is_exact=True)
 
 ROUTES = on_any_node(
     Route(
-        "GET", "/volumes", list_all, "volume.list", listed("volume"), consistency=Consistency.LOCAL
+        "GET",
+        "/volumes",
+        list_all,
+        "volume.list",
+        listed("volume"),
+        consistency=Consistency.LOCAL,
+        has_values=True,
     ),
     Route(
         "POST",
@@ -353,7 +359,13 @@ ROUTES = on_any_node(
         "POST", "/volumes/prune", prune, "volume.prune", whole("volume"), audited_query=("purge",)
     ),
     Route(
-        "GET", "/volumes/{name}", inspect, "volume.inspect", _VOLUME, consistency=Consistency.LOCAL
+        "GET",
+        "/volumes/{name}",
+        inspect,
+        "volume.inspect",
+        _VOLUME,
+        consistency=Consistency.LOCAL,
+        has_values=True,
     ),
     Route(
         "POST",

@@ -1,13 +1,15 @@
 """Hides the values of variables, and restores those whose placeholders are sent back. Pure.
 
 A compose file puts variables into commands and health checks too, and the cluster cannot tell
-where. So only the program of a command stays visible.
+where. So only the program of a command stays visible. Of the options of a volume's driver, those
+that are named like a password are hidden.
 """
 
 from __future__ import annotations
 
+import re
 from collections import defaultdict
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
@@ -21,7 +23,7 @@ from manager.store import View
 from proto.access.collections import API_ACCOUNT_LABEL, ROOT
 from proto.errors import InvalidError
 from proto.levels import FEATURE_LEVEL
-from proto.objects import ContainerSpec, Service, ServiceSpec, ownership_of, with_ownership
+from proto.objects import ContainerSpec, Mount, Service, ServiceSpec, ownership_of, with_ownership
 from proto.text import printable, quoted
 
 if TYPE_CHECKING:
@@ -29,6 +31,9 @@ if TYPE_CHECKING:
 
 HIDDEN = "(hidden)"
 _CHANGED = "(hidden, changed)"
+_HIDDEN_NAME = "(?i)pass|secret|token"
+_MOUNT_FIELD = r"([^,=]*)(=(?:,,|[^,])*)?"
+"""A field of the option `o`. Two commas stand for one in a password; see mount.cifs(8)."""
 _READING = (READ_VALUES, "stack.deploy", "service.create")
 
 
@@ -89,6 +94,30 @@ def hide_words(words: Sequence[str], shown: int = 0) -> tuple[str, ...]:
     return (*words[:shown], HIDDEN) if len(words) > shown else tuple(words)
 
 
+def hide_options(options: Mapping[str, str]) -> dict[str, str]:
+    """Hide the passwords among the options of a volume's driver."""
+
+    def hide_field(field: re.Match[str]) -> str:
+        is_secret = field[2] and re.search(_HIDDEN_NAME, field[1])
+        return f"{field[1]}={HIDDEN}" if is_secret else field[0]
+
+    return {
+        name: HIDDEN if re.search(_HIDDEN_NAME, name) else re.sub(_MOUNT_FIELD, hide_field, text)
+        for name, text in options.items()
+    }
+
+
+def _hide_mount(mount: Mount) -> Mount:
+    driver = mount.volume_driver
+    if not driver.options:
+        return mount
+    return replace(mount, volume_driver=replace(driver, options=hide_options(driver.options)))
+
+
+def _has_placeholder(mount: Mount) -> bool:
+    return any(HIDDEN in text for text in mount.volume_driver.options.values())
+
+
 def hide_spec(spec: ServiceSpec, former: ServiceSpec | None = None) -> ServiceSpec:
     """Return a spec without its values; those that differ from `former` get another placeholder."""
     container = spec.task.container
@@ -110,6 +139,7 @@ def hide_spec(spec: ServiceSpec, former: ServiceSpec | None = None) -> ServiceSp
         hide(container.command, old.command, 1),
         hide(container.args, old.args, 0),
         hide(_get_test(container), _get_test(old), 1),
+        mounts=tuple(map(_hide_mount, container.mounts)),
     )
 
 
@@ -123,32 +153,27 @@ def restore_values(view: View, spec: ServiceSpec, former: ServiceSpec | None) ->
     container = spec.task.container
     old = ContainerSpec() if former is None else former.task.container
     words = (*container.command, *container.args, *_get_test(container))
-    if HIDDEN not in words and not any(entry.endswith(HIDDEN) for entry in container.env):
+    is_in_env = any(entry.endswith(HIDDEN) for entry in container.env)
+    if not (HIDDEN in words or is_in_env or any(map(_has_placeholder, container.mounts))):
         return spec
     _refuse_takeover(view, spec, former)
     stored = defaultdict[str, list[str]](list)
     for entry, hidden in zip(old.env, hide_env(old.env), strict=True):
         stored[hidden].append(entry)
 
-    def refuse(what: str) -> InvalidError:
-        return InvalidError(
-            f"service {printable(spec.name, 100)}: {printable(what, 100)} has the placeholder "
-            f"{HIDDEN}, but no stored value belongs to it: give the real one"
-        )
-
     def restore_entry(entry: str) -> str:
         name, _, value = entry.partition("=")
         if value != HIDDEN:
             return entry
         if not stored[entry]:
-            raise refuse(f"the variable {name}")
+            raise _refuse_placeholder(spec, f"the variable {name}")
         return stored[entry].pop(0)
 
     def restore(what: str, new: tuple[str, ...], had: Sequence[str], shown: int) -> tuple[str, ...]:
         if HIDDEN not in new or new == had:
             return new
         if new != hide_words(had, shown):
-            raise refuse(what)
+            raise _refuse_placeholder(spec, what)
         return tuple(had)
 
     return _with_values(
@@ -157,6 +182,24 @@ def restore_values(view: View, spec: ServiceSpec, former: ServiceSpec | None) ->
         restore("the entrypoint", container.command, old.command, 1),
         restore("the command", container.args, old.args, 0),
         restore("the health check", _get_test(container), _get_test(old), 1),
+        mounts=tuple(_restore_mount(spec, mount, old.mounts) for mount in container.mounts),
+    )
+
+
+def _restore_mount(spec: ServiceSpec, mount: Mount, former: Iterable[Mount]) -> Mount:
+    if not _has_placeholder(mount):
+        return mount
+    for had in former:
+        # With any other option changed, the password could go to another server.
+        if (had.source, _hide_mount(had).volume_driver) == (mount.source, mount.volume_driver):
+            return replace(mount, volume_driver=had.volume_driver)
+    raise _refuse_placeholder(spec, f"the mount at {mount.target}")
+
+
+def _refuse_placeholder(spec: ServiceSpec, what: str) -> InvalidError:
+    return InvalidError(
+        f"service {printable(spec.name, 100)}: {printable(what, 100)} has the placeholder "
+        f"{HIDDEN}, but no stored value belongs to it: give the real one"
     )
 
 
@@ -184,8 +227,12 @@ def _with_values(
     command: tuple[str, ...],
     args: tuple[str, ...],
     test: tuple[str, ...],
+    *,
+    mounts: tuple[Mount, ...],
 ) -> ServiceSpec:
     check = spec.task.container.healthcheck
     check = None if check is None else replace(check, test=test)
-    container = replace(spec.task.container, env=env, command=command, args=args, healthcheck=check)
+    container = replace(
+        spec.task.container, env=env, command=command, args=args, healthcheck=check, mounts=mounts
+    )
     return replace(spec, task=replace(spec.task, container=container))

@@ -82,6 +82,6 @@ def _move_preview(tx: Transaction, preview: StackSource, above: str, review: Rev
     _move_source(tx, preview, target)
     tx.caller = None  # Its collection is the cluster's business, as it was at its creation.
     with contextlib.suppress(PreconditionError):  # It stays with what others have put into it.
-        remove_collection(tx, former)
+        remove_collection(tx, former, leaves_volumes=True)
     tx.caller = caller
     return move

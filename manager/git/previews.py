@@ -226,5 +226,5 @@ def forget_preview(tx: Transaction, stack: str) -> None:
     accounts.remove_account(tx, preview)
     delete_source(tx, stack)
     with contextlib.suppress(PreconditionError):  # It stays with what others have put into it.
-        remove_collection(tx, collection)
+        remove_collection(tx, collection, leaves_volumes=True)
     wake(tx, preview.parent)  # Another branch may be waiting.

@@ -141,8 +141,12 @@ async def update(request: web.Request) -> web.StreamResponse:
 
 async def remove(request: web.Request) -> web.StreamResponse:
     """Remove an empty collection."""
-    from manager.control.access.collections import find_collection, remove_collection
+    from engine.nodes.resources.inventory import refresh_names
+    from manager.control.access.collections import find_collection, list_volumes, remove_collection
 
+    # The nodes report only after a while that a volume is gone.
+    volumes = list_volumes(view_of(request), parse_collection(request.match_info["id"]))
+    await refresh_names(request, {row.name for row in volumes})
     return await removed_by(request, remove_collection, find_collection)
 
 

@@ -35,6 +35,7 @@ from proto.objects import (
     Collection,
     DomainAssignment,
     Grant,
+    LocalVolume,
     Node,
     NodeSpec,
     Quota,
@@ -42,6 +43,7 @@ from proto.objects import (
     StackSource,
     StackVariables,
     TrustPolicy,
+    VolumeContent,
 )
 
 replace = msgspec.structs.replace
@@ -102,8 +104,11 @@ def _changed(quota: Quota, limits: Mapping[str, int | None]) -> Quota:
     return replace(quota, **limits)
 
 
-def remove_collection(tx: Transaction, text: str) -> None:
-    """Remove an empty collection with the grants on it."""
+def remove_collection(tx: Transaction, text: str, *, leaves_volumes: bool = False) -> None:
+    """Remove an empty collection with the grants on it.
+
+    `leaves_volumes` is for that of a preview, whose nodes remove or move its volumes later.
+    """
     row = find_collection(tx, text)
     path = row.id
     rights_in(tx).require("collection.remove", parent_of(path))
@@ -111,7 +116,7 @@ def remove_collection(tx: Transaction, text: str) -> None:
         raise PreconditionError(f"collection {path} is a user's own: remove the user first")
     if path in BUILT_IN_COLLECTIONS:
         raise PreconditionError(f"collection {path} is built in and cannot be removed")
-    if contents := _contents(tx, path):
+    if contents := _contents(tx, path, counts_volumes=not leaves_volumes):
         raise PreconditionError(
             f"collection {path} is not empty ({', '.join(contents)}): remove or move its "
             "objects first"
@@ -119,7 +124,13 @@ def remove_collection(tx: Transaction, text: str) -> None:
     _delete(tx, path)
 
 
-def _contents(view: View, path: str) -> list[str]:
+def list_volumes(view: View, path: str) -> list[LocalVolume]:
+    """Return the local volumes that the nodes have reported in a collection."""
+    rows = (row for row in view.table(LocalVolume) if row.collection == path)
+    return [r for r in rows if r.volume_created_at and r.content is not VolumeContent.MISSING]
+
+
+def _contents(view: View, path: str, *, counts_volumes: bool) -> list[str]:
     """Count what the cluster's state has in a collection, such as `services: 2`."""
     counts = {
         table.spec.name.replace("image_tags", "images"): table.count("collection", path)
@@ -140,6 +151,7 @@ def _contents(view: View, path: str) -> list[str]:
     counts["replicated volumes"] = sum(
         row.collection == path and not row.is_removed for row in view.table(ReplicatedVolume)
     )
+    counts["volumes"] = len(list_volumes(view, path)) if counts_volumes else 0
     counts["collections"] = sum(
         row.id != ROOT and parent_of(row.id) == path for row in view.collections
     )

@@ -16,6 +16,7 @@ from manager.access.actions import HOST_ACCESS, SCHEDULE
 from manager.access.allowlist import label_violations, require_host_access
 from manager.access.backupcommands import require_backup_commands
 from manager.access.caller import Caller, caller_of, rights_in
+from manager.access.places import is_foreign_private
 from manager.access.resolve import rights_of_account
 from manager.access.rights import Rights, denial
 from manager.access.servicelist import CLUSTER_OBJECTS, find_lacking_action
@@ -29,7 +30,7 @@ from manager.control.specs.service_changes import completed_spec
 from manager.store import View
 from manager.store.services.overlap import has_overlap
 from proto.access.collections import API_ACCOUNT_LABEL, ROOT
-from proto.errors import InvalidError, NotFoundError
+from proto.errors import InvalidError, NotFoundError, PreconditionError
 from proto.levels import FEATURE_LEVEL
 from proto.objects import (
     PREDEFINED_NETWORKS,
@@ -43,6 +44,7 @@ from proto.objects import (
     ServiceSpec,
     TaskSpec,
     TrustPolicy,
+    VolumeContent,
     contents_of,
     file_version_id,
     ownership_of,
@@ -142,6 +144,8 @@ def _owned(
             labels = dict(spec.labels.items() - former.labels.items())
             require_host_access(rights, collection, sorted(label_violations(labels)))
             return unchanged
+    if not is_rollback:
+        _refuse_private_volumes(view, rights, spec, former, collection)
     if rights.is_admin:
         # Only a stored spec has an ownership: a stack's rollback creates a pruned service again.
         is_stored = is_rollback or (former is None and spec.task.ownership is not None)
@@ -158,6 +162,26 @@ def _owned(
         else _kept_volumes(view, rights, spec.task, former, collection),
     )
     return with_ownership(spec, None if ownership == _UNRESTRICTED else ownership)
+
+
+def _refuse_private_volumes(
+    view: View, rights: Rights, spec: ServiceSpec, former: ServiceSpec | None, collection: str
+) -> None:
+    """Anybody can create a volume first, and wait for a service with wide rights to fill it."""
+    known = volume_names(former.task) if former else set()
+    for name in sorted(volume_names(spec.task) - known):
+        for row in view.table(LocalVolume).find("name", name):
+            if (
+                row.collection != collection
+                and row.content is not VolumeContent.MISSING
+                and rights.allows("volume.use", row.collection)
+                and is_foreign_private(view, rights, row.collection)
+            ):
+                raise PreconditionError(
+                    f"volume {quoted(name)} is in the private collection {row.collection}, whose "
+                    "owner can read it: choose another name, or move it with swarm volume update "
+                    "--collection"
+                )
 
 
 def check_moved_spec(view: View, spec: ServiceSpec, former: ServiceSpec) -> None:

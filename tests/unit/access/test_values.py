@@ -10,7 +10,7 @@ from proto.containers.variables import VARIABLES_LABEL, SecretVariables, format_
 from proto.deployments.gitwire import VariablesChange, WireVariable
 from proto.errors import DeniedError, InvalidError
 from proto.levels import PREVIOUS_LEVEL
-from proto.objects import HealthConfig, ReplicatedJobMode, ReplicatedMode
+from proto.objects import Driver, HealthConfig, Mount, ReplicatedJobMode, ReplicatedMode
 from tests.unit.access.conftest import SHOP, World, replace, spec_of, with_container
 from tests.unit.access.test_stacks import HOST_ROOT, deploy, deployment
 
@@ -192,3 +192,33 @@ async def test_value_that_a_service_has_already_stays(world, monkeypatch):
         await deploy(world, "alice", wanted)
     await world.update("alice", "app_web", change=with_container(image="web:2"))
     assert world.service("app_web").spec.task.container.image == "web:2"
+
+
+def cifs(options, target="/d", **more):
+    """Return a mount of a volume on a file server."""
+    driver = Driver(options={"type": "cifs", "o": options, **more})
+    return Mount(type="volume", source="docs", target=target, volume_driver=driver)
+
+
+@pytest.mark.parametrize(
+    ("options", "shown"),
+    [
+        ("addr=nas,password=sesame,vers=3", f"addr=nas,password={HIDDEN},vers=3"),
+        ("PASS=a,,sesame=,ro,password2=sesame", f"PASS={HIDDEN},ro,password2={HIDDEN}"),
+        ("username=passer,nopass", "username=passer,nopass"),
+    ],
+)
+def test_password_of_a_volume_is_hidden_and_restored(options, shown):
+    """The mount may get another target meanwhile."""
+    spec = spec_of(mounts=(cifs(options, s3_secret="sesame"),))
+    assert hide_spec(spec).task.container.mounts == (cifs(shown, s3_secret=HIDDEN),)
+    sent = spec_of(mounts=(cifs(shown, "/e", s3_secret=HIDDEN),))
+    restored = restore_values(View.empty(), sent, spec).task.container.mounts
+    assert restored == (cifs(options, "/e", s3_secret="sesame"),)
+
+
+def test_hidden_password_goes_to_no_other_server():
+    """Its placeholder counts only among the same options."""
+    spec = spec_of(mounts=(cifs("addr=nas,password=sesame"),))
+    with pytest.raises(InvalidError, match="no stored value"):
+        restore_values(View.empty(), spec_of(mounts=(cifs(f"addr=x,password={HIDDEN}"),)), spec)
