@@ -10,7 +10,7 @@ import subprocess
 from pathlib import Path
 
 # A test keeps this equal to `pyproject.toml`; `importlib.metadata` would cost each daemon 1 MiB.
-_VERSION = "0.4.0"
+_VERSION = "0.5.0"
 COMMIT_FILE = Path(__file__).with_name("commit.txt")
 _BUNDLED_FILE = Path(__file__).with_name("bundled.json")
 _CHECKOUT = Path(__file__).parent.parent / ".git"
