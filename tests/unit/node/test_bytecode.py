@@ -42,10 +42,36 @@ def run(tmp_path, monkeypatch):
 
 def test_functions_lose_only_annotations_and_docstrings(run):
     """Fields, defaults, assertions and line numbers stay."""
-    signature = run("import inspect; print(inspect.signature(Point.move), Point.move.__doc__)")
-    assert signature == "(self, a, /, b=2, *c, d=3, **e) None"
+    assert run("print(repr(Point.move.__doc__))") == "''"
+    signature = run("import inspect; print(inspect.signature(Point.move))")
+    assert signature == "(self, a, /, b=2, *c, d=3, **e)"
     assert run("print(Point(x=5))") == "Point(x=5)"
     assert "line 9, in check\n    assert value" in run("check(0)")
+
+
+@pytest.mark.parametrize(
+    ("source", "expression", "expected"),
+    [
+        ('"""Text."""', "sample.__doc__", "''"),
+        ('"""Text."""\nHELP = __doc__', "HELP", "'Text.'"),
+        ('class A:\n """Text."""\nA.__doc__ += "x"', "A.__doc__", "'x'"),
+        ('def f(a: int):\n """Text."""', "f.__doc__, f.__annotations__", "'' {'a': <class 'int'>}"),
+    ],
+)
+def test_docstrings_are_emptied_unless_a_module_reads_its_own(
+    run, tmp_path, source, expression, expected
+):
+    """A package whose annotations may be read keeps them."""
+    (tmp_path / "sample/__init__.py").write_text(source)
+    bytecode._compile_packages(("sample",), keeps_annotations=True)
+    assert run(f"import sample; print(*map(repr, [{expression}]))") == expected
+
+
+def test_standard_library_is_listed_with_its_sources():
+    """Modules without a source file are left out."""
+    names = bytecode._list_standard_packages()
+    assert {"asyncio", "ssl"} <= set(names)
+    assert {path.suffix for name in names for path in bytecode._list_sources(name)} == {".py"}
 
 
 def test_changed_source_is_used(run, tmp_path):
