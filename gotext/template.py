@@ -21,7 +21,6 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
 
-from gotext import syntax
 from gotext.format import Struct, format_value, type_name
 from gotext.functions import (
     BUILTINS,
@@ -32,7 +31,8 @@ from gotext.functions import (
     Function,
     is_true,
 )
-from gotext.syntax import TemplateError
+lazy from gotext import syntax
+lazy from gotext.syntax import TemplateError
 
 __all__ = [
     "BUILTINS",

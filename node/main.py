@@ -47,7 +47,6 @@ from node.process.refusal import report_failure
 from node.process.shutdown import SHUTDOWN_SIGNAL, ask_daemon, completion_file
 from node.settings.auditing import audit_trail
 from node.settings.config import DaemonConfig
-from node.settings.configtext import default_text
 from node.settings.options import (
     CHECK,
     PREPARE_DOWNGRADE,
@@ -90,6 +89,7 @@ from worker.runtime.remounting import remount_socket
 from worker.standalone.containers import StandaloneContainers
 from worker.standalone.networks import StandaloneNetworks
 from worker.volume.store import VolumeStore
+lazy from node.settings.configtext import default_text
 
 if TYPE_CHECKING:
     from engine.internode.tls import TlsListener

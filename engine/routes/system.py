@@ -12,15 +12,6 @@ from aiohttp import web
 
 from engine.convert import older
 from engine.convert.common import Json
-from engine.convert.diskusage import (
-    DiskUse,
-    Kind,
-    build_cache_usage,
-    containers_usage,
-    disk_usage_to_json,
-    images_usage,
-    volumes_usage,
-)
 from engine.convert.image import image_summary_to_json
 from engine.convert.info import info_to_json, ping_swarm_header, version_to_json
 from engine.convert.volume import volume_usage_to_json
@@ -53,6 +44,15 @@ from proto.objects import NodeRole
 from worker.files import tree
 from worker.images.api import Image
 from worker.volume.record import Volume
+lazy from engine.convert.diskusage import (
+    DiskUse,
+    Kind,
+    build_cache_usage,
+    containers_usage,
+    disk_usage_to_json,
+    images_usage,
+    volumes_usage,
+)
 
 
 async def ping(request: web.Request) -> web.StreamResponse:

@@ -33,9 +33,9 @@ from engine.http.requests import (
     read_large_body,
 )
 from engine.nodes.forwarding.forward import sent_to_leader
-from engine.nodes.relay.relay import sent_to_node, task_elsewhere
 from proto.errors import DeniedError, InvariantViolationError, NotFoundError
 from proto.text import printable
+lazy from engine.nodes.relay.relay import sent_to_node, task_elsewhere
 
 _UNFILTERED = "the handler of a list has not used the visibility filter"
 

@@ -18,13 +18,13 @@ from manager.access.actions import READ_VALUES
 from manager.access.caller import rights_in
 from manager.access.places import stack_collections
 from manager.access.rights import Rights, denial
-from manager.access.servicelist import find_lacking_action
 from manager.store import View
 from proto.access.collections import API_ACCOUNT_LABEL, ROOT
 from proto.errors import InvalidError
 from proto.levels import FEATURE_LEVEL
 from proto.objects import ContainerSpec, Mount, Service, ServiceSpec, ownership_of, with_ownership
 from proto.text import printable, quoted
+lazy from manager.access.servicelist import find_lacking_action
 
 if TYPE_CHECKING:
     from manager.store.stacks.state import StackState

@@ -15,6 +15,7 @@ import asyncio
 import random
 import ssl
 from collections.abc import Awaitable, Callable, Mapping, Sequence
+from functools import cached_property
 from typing import TYPE_CHECKING, cast
 
 import msgspec
@@ -32,7 +33,6 @@ from manager.control.specs.validation import ELECTION_TICKS_MAX
 from manager.controllers.supervisor import Supervisor
 from manager.dispatcher.loop import Dispatcher
 from manager.dispatcher.switch import DispatcherSwitch
-from manager.doctor.networks import NetworkDoctor
 from manager.logbroker.collector import Collector
 from manager.logbroker.connector import Connector
 from manager.orchestrator.large.standby import Standby
@@ -88,6 +88,7 @@ from proto.objects import (
 from proto.parsing.address import ip_of, node_port_address, split_port
 from proto.sessions.managers import ManagerPeer
 from proto.world import get_world
+lazy from manager.doctor.networks import NetworkDoctor
 
 if TYPE_CHECKING:
     from manager.dispatcher.hosting.host import SessionHost
@@ -201,7 +202,6 @@ class Manager:
             managers_delay=lambda: self.raft.delay_seconds,
             cut_off=lambda: self.raft.cut_off_seconds,
         )
-        self.doctor = NetworkDoctor(self.store.view, self.dispatcher.examine, clock, rng)
         self.control = Control(
             self.store,
             clock,
@@ -213,6 +213,11 @@ class Manager:
             traffic=self._usage.traffic,
             local_alerts=self.local_alerts,
         )
+
+    @cached_property
+    def doctor(self) -> NetworkDoctor:
+        """Tests networks for `swarm doctor`; it is loaded at its first use."""
+        return NetworkDoctor(self.store.view, self.dispatcher.examine, self._clock, self._rng)
 
     # ------------------------------------------------------------------ life
 

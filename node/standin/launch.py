@@ -11,7 +11,6 @@ from typing import Self
 import structlog
 
 from engine.nodes.forwarding.access import STAND_IN_PATH
-from node.standin import program
 from node.stored.identity import Identity
 from pki.identity import MANAGER_ROLE, Credentials, full_name
 from proto.errors import reason_of
@@ -20,6 +19,7 @@ from proto.objects.absence import RESTART_SECONDS
 from proto.parsing.address import api_port_address, split_port
 from proto.sessions.managers import ManagerPeer
 from proto.world import external
+lazy from node.standin import program
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 
@@ -48,7 +48,7 @@ class StandIn:
         self._process: subprocess.Popen[bytes] | None = None
         try:
             self._process = _start_program()
-        except OSError as error:
+        except (OSError, ImportError) as error:  # Swarm may have been uninstalled.
             log.warning("stand_in_not_started", error=reason_of(error))
 
     def __enter__(self) -> Self:

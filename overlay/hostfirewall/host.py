@@ -19,7 +19,7 @@ import msgspec
 import structlog
 
 from overlay.gwbridge.links import rules_generation
-from overlay.hostfirewall import firewalld, iptables, manager_port_rules, nftables
+from overlay.hostfirewall import firewalld, manager_port_rules, nftables
 from overlay.hostfirewall.chains import BaseChain, Openings, names_link, names_user_bridge
 from overlay.instance import Instance
 from overlay.kernel.conntrack import NETLINK_NETFILTER
@@ -28,6 +28,7 @@ from overlay.kernel.nft import Nft, closing_soon, open_nft
 from overlay.kernel.tables import Table
 from overlay.vxlan import underlay_rules
 from proto.errors import RuntimeFailedError, SwarmError, reason_of
+lazy from overlay.hostfirewall import iptables
 
 if TYPE_CHECKING:
     from overlay.hostfirewall.denials.rules import InputChain

@@ -21,7 +21,9 @@ OUTSIDE = {
         overlay/ resolver/ node/reserves/ worker/history/ worker/images/ worker/proxy/
         worker/keptlogs/ worker/runtime/
     """,
-    "the client of volume plugins, which are programs of the machine": "worker/volume/plugins.py",
+    "the client of volume plugins, which are programs of the machine": """
+        worker/volume/plugin_connection.py
+    """,
 }
 """What is not the control plane."""
 

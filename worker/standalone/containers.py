@@ -5,7 +5,7 @@ same runtime, images and volumes serve them as tasks; the label `STANDALONE_LABE
 runtime's containers apart.
 
 Each container has a lock, which is held while it is started, finished or removed. `runs` has what
-happens then.
+happens then. It and the other parts that only containers need are loaded with the first one.
 """
 
 from __future__ import annotations
@@ -63,13 +63,17 @@ from worker.runtime.api import (
 )
 from worker.runtime.logs.servers.connections import refuse_missing
 from worker.standalone.admission import Admission, without_task_labels
-from worker.standalone.changes import ChangeKind, changes_of
-from worker.standalone.container import StandaloneContainer
 from worker.standalone.files import ContainerFiles
-from worker.standalone.links import read_link
 from worker.standalone.netchecks import check_endpoint, check_endpoints, check_together
 from worker.standalone.networks import StandaloneNetworks
-from worker.standalone.planning import (
+from worker.standalone.record import Record, RecordStore
+from worker.standalone.sharing import check_own_ids, network_of
+from worker.task.summary import ContainerSummary
+from worker.volume.store import VolumeStore
+lazy from worker.standalone.changes import ChangeKind, changes_of
+lazy from worker.standalone.container import StandaloneContainer
+lazy from worker.standalone.links import read_link
+lazy from worker.standalone.planning import (
     STANDALONE_LABEL,
     check_container_name,
     check_spec,
@@ -82,12 +86,8 @@ from worker.standalone.planning import (
     with_log_driver,
     with_volumes_from,
 )
-from worker.standalone.record import Record, RecordStore
-from worker.standalone.restarting import is_started_at_boot
-from worker.standalone.runs import LOST_EXIT_CODE, ContainerRuns, named
-from worker.standalone.sharing import check_own_ids, network_of
-from worker.task.summary import ContainerSummary
-from worker.volume.store import VolumeStore
+lazy from worker.standalone.restarting import is_started_at_boot
+lazy from worker.standalone.runs import LOST_EXIT_CODE, ContainerRuns, named
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 
@@ -158,15 +158,24 @@ class StandaloneContainers:
         self._adopting: asyncio.Task[None] | None = None
         self._has_networks = asyncio.Event()
         self._trouble = ""
-        self._runs = ContainerRuns(
-            self._all,
-            self._store,
-            runtime=runtime,
-            networks=networks,
-            volumes=volumes,
-            clock=clock,
-            tell=self._tell,
-        )
+        self._volumes = volumes
+        self._is_shutting_down = False
+        self._loaded_runs: ContainerRuns | None = None
+
+    @property
+    def _runs(self) -> ContainerRuns:
+        if self._loaded_runs is None:
+            self._loaded_runs = ContainerRuns(
+                self._all,
+                self._store,
+                runtime=self.runtime,
+                networks=self.networks,
+                volumes=self._volumes,
+                clock=self._clock,
+                tell=self._tell,
+                is_shutting_down=lambda: self._is_shutting_down,
+            )
+        return self._loaded_runs
 
     # --- the daemon's start and end ---
 
@@ -202,12 +211,13 @@ class StandaloneContainers:
         for repair in self._repairs:
             repair.cancel()
         await asyncio.gather(*self._repairs, return_exceptions=True)
-        await self._runs.close()
+        if self._loaded_runs is not None:
+            await self._loaded_runs.close()
         await self.networks.close()
 
     def refuse_starts(self) -> None:
         """Start no container any more, because the host shuts down."""
-        self._runs.is_shutting_down = True
+        self._is_shutting_down = True
 
     async def shut_down(self) -> None:
         """Stop all containers at once. No user has stopped them, so their restart policies hold."""

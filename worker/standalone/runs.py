@@ -90,6 +90,7 @@ class ContainerRuns:
         volumes: VolumeStore,
         clock: Clock,
         tell: Tell,
+        is_shutting_down: Callable[[], bool],
     ) -> None:
         """Begin without runs.
 
@@ -101,6 +102,7 @@ class ContainerRuns:
             volumes: the node's volumes.
             clock: the time.
             tell: is called with an event's action, the container and attributes.
+            is_shutting_down: tells whether the host shuts down.
         """
         self._all = containers
         self._store = store
@@ -114,7 +116,7 @@ class ContainerRuns:
         self._unsaved: dict[ContainerID, asyncio.Task[None]] = {}
         self.changes: Changes[ContainerID] = Changes()
         # While the host shuts down nothing is started; restart policies apply at the next boot.
-        self.is_shutting_down = False
+        self._is_shutting_down = is_shutting_down
 
     async def close(self) -> None:
         """Stop watching. Containers go on."""
@@ -141,7 +143,7 @@ class ContainerRuns:
             InvalidError: its program cannot be run.
             SwarmError: it cannot be started, which its record says, too.
         """
-        if self.is_shutting_down:
+        if self._is_shutting_down():
             raise UnavailableError(
                 f"cannot start container {one.id[:12]}: the host is shutting down"
             )
@@ -588,7 +590,7 @@ class ContainerRuns:
 
     async def _after_a_pause(self, one: StandaloneContainer, *, is_counted: bool = True) -> None:
         await asyncio.sleep(one.delay)
-        if self.is_shutting_down:
+        if self._is_shutting_down():
             return
         async with one.lock:
             if one.state == "restarting" and one.work is asyncio.current_task():

@@ -10,23 +10,21 @@ Source: Docker's documentation, "Docker Plugin API" and "Docker volume plugins".
 
 from __future__ import annotations
 
-import contextlib
-import http.client
 import itertools
 import re
-import socket
 import ssl
-import threading
 from collections.abc import Mapping
+from functools import partial
 from pathlib import Path
-from typing import override
 from urllib.parse import urlsplit
+lazy import http.client
 
 import msgspec
 
 from proto.errors import InvalidError, NotFoundError, RuntimeFailedError, reason_of
 from proto.system.paths import is_directory
 from proto.text import quoted
+lazy from worker.volume.plugin_connection import PluginConnection
 
 SOCKETS = Path("/run/docker/plugins")
 SPECS = (Path("/etc/docker/plugins"), Path("/usr/lib/docker/plugins"))
@@ -85,48 +83,6 @@ def _decoded[T](text: bytes, kind: type[T]) -> T:
         return [normalized(one) for one in value] if isinstance(value, list) else value
 
     return msgspec.convert(normalized(msgspec.json.decode(text)), kind)
-
-
-class _PluginConnection(http.client.HTTPConnection):
-    """HTTP to a plugin. The whole response has to arrive in time, however many pieces it has."""
-
-    def __init__(self, address: _PluginAddress, seconds_max: float) -> None:
-        self._url, self._tls = urlsplit(address.url), address.tls or _PluginTls()
-        host = "plugin" if self._url.scheme == "unix" else self._url.netloc
-        super().__init__(host, timeout=seconds_max)
-        self._timer = threading.Timer(seconds_max, self._interrupt)
-        self._timer.daemon = True
-        # http.client forgets its socket when a response ends with the connection.
-        self._opened: socket.socket | None = None
-        self.is_late = False
-
-    @override
-    def connect(self) -> None:
-        self._timer.start()
-        scheme = self._url.scheme
-        if scheme == "unix":
-            self.sock = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
-            self.sock.settimeout(self.timeout)
-            self.sock.connect(self._url.netloc + self._url.path)
-        else:
-            port = self._url.port or (443 if scheme == "https" else 80)
-            self.sock = socket.create_connection((self.host, port), self.timeout)
-        if scheme == "https":
-            self.sock = _tls_context(self._tls).wrap_socket(self.sock, server_hostname=self.host)
-        self._opened = self.sock
-        if self.is_late:
-            raise TimeoutError
-
-    def finish(self) -> None:
-        """Close the connection, and stop its timer."""
-        self._timer.cancel()
-        self.close()
-
-    def _interrupt(self) -> None:
-        self.is_late = True
-        if self._opened is not None:
-            with contextlib.suppress(OSError):  # It was closed meanwhile.
-                socket.socket.shutdown(self._opened, socket.SHUT_RDWR)
 
 
 def _tls_context(tls: _PluginTls) -> ssl.SSLContext:
@@ -197,7 +153,9 @@ class VolumePlugin:
         return self._call(f"VolumeDriver.{method}", {"Name": volume, **fields})
 
     def _call(self, method: str, body: Mapping[str, object]) -> _PluginAnswer:
-        connection = _PluginConnection(self._address(), self._seconds_max)
+        address = self._address()
+        make_context = partial(_tls_context, address.tls or _PluginTls())
+        connection = PluginConnection(address.url, make_context, self._seconds_max)
         try:
             headers = {"Accept": "application/vnd.docker.plugins.v1.2+json"}
             connection.request("POST", f"/{method}", msgspec.json.encode(body), headers)

@@ -43,9 +43,9 @@ from engine.interfaces.peers import Peers
 from proto.deployments.gitwire import READING_SECONDS_MAX, REVIEW_PATH, SIGNATURE_HEADERS
 from proto.errors import LockedError, NotLeaderError, ResourceExhaustedError, UnavailableError
 from proto.ids import NodeID, new_id
-from proto.images.trust import REVIEW_SECONDS_MAX
 from proto.parsing.json_text import JsonError, decode_json
 from proto.sessions.managers import ManagerPeer
+lazy from proto.images.trust import REVIEW_SECONDS_MAX
 
 # Source: moby daemon/cluster/cluster.go (swarmRequestTimeout).
 PAUSE_SECONDS_MAX = 20.0

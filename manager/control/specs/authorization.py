@@ -13,13 +13,11 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from manager.access.actions import HOST_ACCESS, SCHEDULE
-from manager.access.allowlist import label_violations, require_host_access
 from manager.access.backupcommands import require_backup_commands
 from manager.access.caller import Caller, caller_of, rights_in
 from manager.access.places import is_foreign_private
 from manager.access.resolve import rights_of_account
 from manager.access.rights import Rights, denial
-from manager.access.servicelist import CLUSTER_OBJECTS, find_lacking_action
 from manager.access.values import restore_values
 from manager.allocator.endpoints import network_of
 from manager.control.admission import collection_of_changed, collection_of_new
@@ -53,6 +51,8 @@ from proto.objects import (
 from proto.services.choices import UPDATE_ON_PUSH, UPDATE_POLL
 from proto.text import quoted
 from scheduler.equivalence import normalize_template
+lazy from manager.access.allowlist import label_violations, require_host_access
+lazy from manager.access.servicelist import CLUSTER_OBJECTS, find_lacking_action
 
 if TYPE_CHECKING:
     from manager.trust.review import Review

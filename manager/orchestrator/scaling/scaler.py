@@ -12,7 +12,6 @@ from functools import partial
 import msgspec
 import structlog
 
-from manager.orchestrator.scaling.autoscaling import ScalingWindow, Verdict, share_of
 from manager.reconciler.loop import Reconciler, Retry
 from manager.reconciler.schedule import IDLE, Result
 from manager.store import Store, Transaction, View
@@ -24,6 +23,7 @@ from proto.objects import ReplicatedMode, Service, ServiceSpec, Task
 from proto.routing.outcomes import RATE_SECONDS
 from proto.services.autoscaling import scaling_rule
 from proto.states import TaskState
+lazy from manager.orchestrator.scaling.autoscaling import ScalingWindow, Verdict, share_of
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 

@@ -8,7 +8,6 @@ from functools import partial
 import structlog
 from msgspec.structs import replace
 
-from manager.access.quotas import check_services
 from manager.health.judge import is_paused_by_failure
 from manager.health.probation import (
     PROBATION_SECONDS,
@@ -38,6 +37,7 @@ from proto.levels import FEATURE_LEVEL
 from proto.objects import ProxySettings, Service, Task, UpdateCause, spec_version_id
 from proto.routing.traffic import TrafficLog
 from proto.system.storedtimes import has_elapsed
+lazy from manager.access.quotas import check_services
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 

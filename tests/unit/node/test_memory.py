@@ -5,6 +5,7 @@ import subprocess
 import sys
 import tomllib
 
+import grimp
 import pytest
 
 from node.process.memory import outlive_containers
@@ -98,6 +99,24 @@ def test_an_idle_daemon_loads_nothing_that_replicates_volumes():
         "node.workloads.replication",
     }
     assert unwanted & set(output_of(f"import node.managers.manager{WORKER}")) == set()
+
+
+def test_an_idle_daemon_loads_nothing_for_standalone_containers_plugins_or_templates():
+    """Nor what only `swarm doctor` and users with limited rights need."""
+    unwanted = {"worker.standalone.runs", "worker.volume.plugin_connection"}
+    unwanted |= {"gotext.syntax", "manager.doctor.networks", "manager.access.allowlist"}
+    assert unwanted & set(output_of(f"import node.managers.manager{WORKER}")) == set()
+
+
+def test_code_that_runs_in_the_mount_namespace_of_a_container_has_no_lazy_import():
+    """Python would look for the module among the container's files."""
+    graph = grimp.build_graph(*PACKAGES, cache_dir=None)
+    sources = {name: ROOT / f"{name.replace('.', '/')}.py" for name in graph.modules}
+    texts = {name: path.read_text() for name, path in sources.items() if path.exists()}
+    entering = {name for name, text in texts.items() if "enter_mounts(" in text}
+    assert "worker.runtime.remounting" in entering
+    reached = entering.union(*map(graph.find_upstream_modules, entering))
+    assert [name for name in sorted(reached) if "\nlazy " in texts.get(name, "")] == []
 
 
 def test_stack_loads_without_the_client():

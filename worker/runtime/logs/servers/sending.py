@@ -25,7 +25,7 @@ from proto.system.backoff import Backoff
 from worker.runtime.api import ContainerConfig
 from worker.runtime.directory import ContainerDirectory
 from worker.runtime.logs.servers.connections import LogConnection, connect
-from worker.runtime.logs.servers.messages import LogSource, Writer, writer_of
+lazy from worker.runtime.logs.servers.messages import LogSource, Writer, writer_of
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 
