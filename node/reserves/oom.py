@@ -20,6 +20,7 @@ from node.reserves import policy, readings
 from node.reserves.policy import ContainerMemory, NodeMemory, Pressure
 from proto.errors import reason_of
 from proto.ids import ContainerID
+from proto.volumes.hostpaths import may_hold_data
 from worker.runtime.api import ContainerConfig
 from worker.runtime.directory import NODE_OOM, ContainerDirectory, stored_configs
 from worker.runtime.linux import cgroups, procfs
@@ -175,10 +176,11 @@ class OomGuard:
 
 
 def _writes_to_volume(config: ContainerConfig) -> bool:
-    """A volume is mounted by its path, which unlike that of a bind mount is not in the spec."""
+    """A host path with data counts too. Unlike that, a volume's path is not in the spec."""
     return any(
         mount.type == "bind"
-        and not (mount.read_only or mount.options.source or mount.target.startswith("/dev/"))
+        and not (mount.read_only or mount.target.startswith("/dev/"))
+        and (not mount.options.source or may_hold_data(mount.options.source))
         for mount in config.mounts
     )
 

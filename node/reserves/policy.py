@@ -59,7 +59,7 @@ class ContainerMemory(msgspec.Struct, frozen=True, kw_only=True):
 
     Attributes:
         limit_bytes: 0 without a limit.
-        has_volume: whether it can write to a volume.
+        has_volume: whether it can write to a volume, or to a host path that may hold data.
     """
 
     id: ContainerID

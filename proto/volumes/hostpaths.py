@@ -49,11 +49,16 @@ PathReports = Mapping[NodeID, Mapping[str, PathReport]]
 """The answers of the nodes that have responded."""
 
 
+def may_hold_data(path: str) -> bool:
+    """Tell whether a path of a node is absolute, and neither a system path nor a socket."""
+    return path.startswith("/") and not _SYSTEM.fullmatch(posixpath.normpath(path))
+
+
 def list_paths(spec: ServiceSpec, *, only_written: bool) -> set[str]:
     """Return the sources of a service's bind mounts that may hold its data."""
     mounts = (m for m in spec.task.container.mounts if m.type == "bind" and "{{" not in m.source)
     paths = (posixpath.normpath(m.source) for m in mounts if m.keeps_writes or not only_written)
-    return {path for path in paths if path.startswith("/") and not _SYSTEM.fullmatch(path)}
+    return {path for path in paths if may_hold_data(path)}
 
 
 def list_tied_paths(spec: ServiceSpec) -> set[str]:

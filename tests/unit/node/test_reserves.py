@@ -207,13 +207,19 @@ def create_guard(root):
 
 
 @pytest.mark.parametrize(
-    ("kind", "before", "is_spared"),
-    [("volume", 800, True), ("volume", 300, False), ("bind", 800, False)],
+    ("source", "before", "is_spared"),
+    [
+        ("data", 800, True),
+        ("data", 300, False),
+        ("/srv/db", 800, True),
+        ("/var/run/docker.sock", 800, False),
+        ("/etc/localtime", 800, False),
+    ],
 )
 @pytest.mark.usefixtures("process")
-def test_guard_knows_volumes_and_earlier_use(tmp_path, kind, before, is_spared):
+def test_guard_knows_volumes_and_earlier_use(tmp_path, source, before, is_spared):
     """The sample is from the time when memory was not low yet."""
-    mount = Mount(type=kind, source="/data" if kind == "bind" else "data", target="/data")
+    mount = Mount(type="bind" if "/" in source else "volume", source=source, target="/data")
     volume = VolumePath(path="/volumes/data", record="")
     (planned,) = planned_of([mount], ImageConfig(), "a")
     mounts = (container_mount(planned, volume),)
