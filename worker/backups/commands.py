@@ -27,7 +27,8 @@ _PIPE = re.compile(r"(?<!\|)\|(?!\|)")
 _WITH_PIPEFAIL = (
     'if (set -o pipefail) 2>/dev/null; then exec sh -c "set -o pipefail; $1"; fi; '
     'if command -v bash >/dev/null; then exec bash --posix -o pipefail -c "$1"; fi; '
-    'exec sh -c "$1"'
+    'echo "this image has no shell with pipefail, so a failure in a pipe would go unnoticed: '
+    'write to a file instead of a pipe" >&2; exit 2'
 )
 """The dash of Debian 12 and Ubuntu 24.04 lacks the option, but their images have bash."""
 
