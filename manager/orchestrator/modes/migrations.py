@@ -1,7 +1,8 @@
 """Decides whether a run may be interrupted. Pure.
 
 A migration that is stopped halfway can leave a lock row or half a schema behind. So the next run, a
-rollback and whatever awaits them wait until it has ended.
+rollback and whatever awaits them wait until it has ended. Only a timeout that the user has set
+limits that wait.
 """
 
 from __future__ import annotations
@@ -18,7 +19,8 @@ def end_run(draft: Draft, task: Task) -> None:
     """Stop a task of an earlier run, unless it is a migration that may still finish."""
     service = draft.state.service
     assert service is not None
-    seconds = UPDATE_TIMEOUT.of(service.spec.labels)
+    labels = service.spec.labels
+    seconds = UPDATE_TIMEOUT.of(labels) if UPDATE_TIMEOUT.label in labels else 0.0
     until = draft.times.begin(service.updated_at) + seconds if seconds else None
     if _is_migrating(draft, task) and (until is None or until > draft.now):
         draft.wait(make_wait(WaitKind.MIGRATION, Blocks.STOP, await_task(task), until=until), task)

@@ -22,6 +22,7 @@ from stack.schema.dependencies import apply_one_off_policies
 from tests.unit.serving.conftest import app
 
 POLICY = RestartPolicy(condition=RestartCondition.ON_FAILURE, max_attempts=2)
+LIMITED = {"swarm.update.timeout": "10m"}
 modes = pytest.mark.parametrize("mode", [None, GlobalMode(), ReplicatedJobMode()])
 
 
@@ -150,8 +151,8 @@ def test_file_decides_the_restart_policy(given, policy):
 
 async def test_revision_whose_run_was_cut_short_is_gated(world):
     """A second rollback must not start its version without the migration."""
-    await world.deploy(_migrate("exits"), _web("1"))
-    await world.deploy(_migrate("hangs"), _web("2"))
+    await world.deploy(_migrate("exits", labels=LIMITED), _web("1"))
+    await world.deploy(_migrate("hangs", labels=LIMITED), _web("2"))
     await world.roll_back()
     assert world.list_running("migrate") == ["hangs"]
     world.now += 600
@@ -269,15 +270,18 @@ async def test_revision_whose_run_never_had_a_node_is_gated(world, mode):
 @modes
 @pytest.mark.parametrize("ends", [True, False])
 async def test_next_run_waits_for_the_one_that_is_going(world, mode, ends):
-    """It is stopped only after its timeout, and that of the waiting update begins only then."""
+    """Only a timeout of its own stops it, and that of the waiting update begins only then."""
     await world.deploy(_migrate("exits", mode=mode), _web("1"))
     await world.deploy(_migrate("long", mode=mode), _web("2"))
     world.take_events()
     await world.deploy(_migrate("exits-2", mode=mode), _web("3"))
+    world.now += 7200
+    await world.settle()
     assert (world.take_events(), world.list_running("migrate")) == ([], ["long"])
     if ends:
         world.ends["long"] = TaskState.COMPLETE
     else:
+        await world.deploy(_migrate("exits-2", mode=mode, labels=LIMITED), _web("3"))
         world.now += 600
     await world.settle()
     events = [event for event in world.take_events() if "migrate" in event]

@@ -88,7 +88,8 @@ async def test_update_waits_for_migration_until_its_timeout(world):
     assert {(wait.kind, wait.is_gate) for wait, _ in found} == {(WaitKind.SERVICE_COMPLETION, True)}
     started_at = world.service("web").update_status.started_at
     assert [(w.until, len(ids)) for w, ids in found] == [(started_at + 600, 0), (None, 1)]
-    await world.deploy(app("migrate", "crashes", restart=ONCE), web)
+    limited = {"swarm.update.timeout": "10m"}
+    await world.deploy(app("migrate", "crashes", restart=ONCE, labels=limited), web)
     assert WaitKind.MIGRATION in _list(world, "migrate")
     world.now += 600
     await world.settle()
