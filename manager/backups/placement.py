@@ -20,6 +20,7 @@ from manager.store.volumes.bindings import record_content
 from manager.store.volumes.locations import move_homes
 from manager.store.volumes.replicated.rows import is_up
 from manager.store.volumes.rows import get_volume
+from proto.errors import ConflictError
 from proto.ids import NodeID, new_id
 from proto.objects import (
     BackupJob,
@@ -124,6 +125,21 @@ def queue_awaited(tx: Transaction, group: Sequence[BackupSet], rng: random.Rando
 def _list_parents(row: BackupSet, rows: Sequence[BackupSet]) -> list[BackupSet]:
     """Return the paths to restore before one inside them, after which they would not be empty."""
     return [other for other in rows if other.is_awaited and row.name.startswith(f"{other.name}/")]
+
+
+def check_skipped_path(view: View, row: BackupSet, node: Node) -> None:
+    """Accept a path's files in place of its backup only if they came with a path around it.
+
+    Raises:
+        ConflictError: they are other files, on which its services must not start unasked.
+    """
+    others = view.table(BackupSet).find("node_id", node.id) if row.is_awaited else ()
+    if any(other.restored_at and row.name.startswith(f"{other.name}/") for other in others):
+        return
+    choice = "cancel the restore to use them" if row.is_awaited else "name another node with --node"
+    raise ConflictError(
+        f"{row.name} on {node.name} has files, which may be outdated: move them away, or {choice}"
+    )
 
 
 def _move_pins(tx: Transaction, rows: Sequence[BackupSet], node: Node) -> None:

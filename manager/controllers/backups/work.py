@@ -18,7 +18,7 @@ from manager.backups.drills.plans import list_shareable
 from manager.backups.drills.schedule import record_restore
 from manager.backups.moments import describe_others, find_shared_backup
 from manager.backups.namesakes import describe_unused
-from manager.backups.placement import adopt_volume
+from manager.backups.placement import adopt_volume, check_skipped_path
 from manager.backups.retention import apply_retention, reapply_retention
 from manager.backups.revocations import compute_access_digest
 from manager.backups.runners import Runner, find_replay_path, list_subpaths
@@ -366,11 +366,8 @@ class Work:
                 row, entry, options, is_restored=repository.keys.is_restored
             )
             raise RuntimeFailedError(f"{error.message}; {advice}") from error
-        if result.is_skipped and not row.is_awaited:
-            raise ConflictError(
-                f"{job.name} on {node.name} has files, which may be outdated: move them away, or "
-                "name another node with --node"
-            )
+        if result.is_skipped:
+            check_skipped_path(self._store.view(), row, node)
         message = self._describe_restore(row, entry, node, result, plan)
 
         def finish(tx: Transaction) -> None:
@@ -430,8 +427,8 @@ class Work:
         message = f"backup {entry.id[:12]} is restored to {job.name} on {node.name}"
         if result.is_skipped:
             message = (
-                f"{job.name} on {node.name} has files, which stay as they are; its backup is "
-                f"restored beside them by swarm volume restore --to NAME {shlex.quote(job.name)}"
+                f"{job.name} on {node.name} is restored with the path around it; for its own "
+                f"backup, run swarm volume restore --to NAME {shlex.quote(job.name)}"
             )
         if plan is not None:
             message += f", and its log to {replays.describe_replay(plan, result.committed_at)}"

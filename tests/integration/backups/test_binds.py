@@ -109,7 +109,7 @@ def test_standalone_containers(cluster, tmp_path):
 
 
 def test_paths_come_back_with_the_cluster_which_resumes_its_backups(tmp_path):
-    """The new machine has another name. A path that has files there stays as it is."""
+    """The new machine has another name. A path that has files there needs a decision."""
     with run_cluster("paths", 1, 1) as cluster:
         cluster.swarm("w1", "leave")
         paths = [tmp_path / name for name in ("missing", "empty", "filled")]
@@ -136,14 +136,17 @@ def test_paths_come_back_with_the_cluster_which_resumes_its_backups(tmp_path):
         (paths[2] / "note").write_text("newer")
 
         source = ("--from", str(tmp_path / "target"), "--identity", str(tmp_path / "key"))
-        said = cluster.swarm("w1", "restore", *source).stdout
-        assert f"{paths[2]} on w1 has files, which stay" in said
+        said = cluster.swarm("w1", "restore", *source, check=False).stderr
+        assert f"{paths[2]} on w1 has files, which may be outdated" in said
+        assert not list_running(cluster, "db", "w1")
+        cluster.swarm("w1", "volume", "restore", "--cancel", "--node", "m1", str(paths[2]))
         assert [(path / "note").read_text() for path in paths] == ["missing", "empty", "newer"]
         wait_for(lambda: list_running(cluster, "db", "w1"), "db runs")
         status = partial(cluster.api, "w1", "GET", "/backups/v1/status")
         wait_for(lambda: not status()["IsRestored"], "backups resume")
         cluster.swarm("w1", "backup-target", "run")
         assert len(list_backups(cluster, paths[0], "w1")) == 2
+        assert list_backups(cluster, paths[2], "w1")
 
 
 def test_path_of_a_removed_node_is_restored_and_its_service_follows(tmp_path):

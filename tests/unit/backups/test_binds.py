@@ -11,14 +11,19 @@ from manager.backups import requests
 from manager.backups.binds import collect_binds
 from manager.backups.coverage import find_unlisted, list_excluded, list_expected_nodes
 from manager.backups.drills.schedule import record_restore
-from manager.backups.placement import adopt_volume, group_awaited, queue_awaited
+from manager.backups.placement import (
+    adopt_volume,
+    check_skipped_path,
+    group_awaited,
+    queue_awaited,
+)
 from manager.backups.recovery import plan_recovery
 from manager.backups.sets import find_schedule, mark_gone, record_volume
 from manager.orchestrator.waits.dependencies import find_start_wait
 from manager.store.backup_sets import get_keys
 from manager.store.services.trial_isolation import find_way_out, isolate_spec
 from manager.store.volumes.paths import describe_lost_paths
-from proto.errors import InvalidError, NotFoundError
+from proto.errors import ConflictError, InvalidError, NotFoundError
 from proto.objects import (
     BackupJob,
     BackupSet,
@@ -184,6 +189,21 @@ def test_restored_cluster_brings_its_paths_back_and_their_service_follows(story)
         story.run(partial(adopt_volume, row=row, node=story.view.nodes.get("new"), facts=facts))
         assert find_schedule(story.view, story.get(row.id))
     assert find_start_wait(story.view, "db", story.now) is None
+
+
+def test_restored_cluster_takes_only_files_that_it_has_restored(story):
+    """Those of an inner path may have come with the outer one."""
+    _deploy(story, pin(_spec({}), "node.hostname==w1"))
+    _lose_cluster(story, "/srv/db", "/srv/db/wal")
+    node, table = story.view.nodes.get("new"), story.view.table(BackupSet)
+    (outer,), (inner,) = (table.find("volume", ("w1", p)) for p in ("/srv/db", "/srv/db/wal"))
+    for row in (outer, inner):
+        with pytest.raises(ConflictError, match="cancel the restore to use them"):
+            check_skipped_path(story.view, row, node)
+    facts = VolumeFacts(name=outer.name, created_at=0.0, collection="/", labels=outer.labels)
+    story.run(partial(adopt_volume, row=outer, node=node, facts=facts))
+    story.run(lambda tx: record_restore(tx, outer.id))
+    check_skipped_path(story.view, inner, node)
 
 
 def _remove_node(story, *paths):
