@@ -74,6 +74,11 @@ def _refuse_other_file(name: str) -> None:
                 raise CommandError(f"{name} exists and is not a backup: choose another name")
 
 
+def _includes_images(flags: Flags) -> bool:
+    """Without a quorum, the managers that have an image may be gone."""
+    return bool(flags.get("images", not flags.is_on("stale")))
+
+
 def _backup(console: Console, flags: Flags, arguments: list[str]) -> None:
     (name,) = arguments
     if "recipient" in flags and "passphrase-file" in flags:
@@ -90,7 +95,7 @@ def _backup(console: Console, flags: Flags, arguments: list[str]) -> None:
         protect = partial(backupfile.for_recipient, public_pem=given_text(flags.text("recipient")))
     else:
         protect = partial(backupfile.for_passphrase, passphrase=_passphrase(flags, is_new=True))
-    has_images = flags.is_on("images")
+    has_images = _includes_images(flags)
     query = {"consistency": "stale" if flags.is_on("stale") else None}
     if "keep" in flags:
         try:
@@ -152,7 +157,7 @@ def _add_to_directory(
     path = directory / backupdirectory.backup_name(console.now)
     # The new one stays even if the clock was set back.
     older = [other for other in backupdirectory.list_backups(directory) if other != path]
-    has_images, reason, superseded = flags.is_on("images"), "", list[Path]()
+    has_images, reason, superseded = _includes_images(flags), "", list[Path]()
     if has_images:
         try:
             superseded = _write_with_images(console, path, older, protect, query)
@@ -306,11 +311,11 @@ _FROM_TARGET = (
 BACKUP = Spec(
     _backup,
     (
-        Flag("images", "", "Include the images of the cluster's image store"),
+        Flag("images", "", "Include the cluster's image store (default true, except with --stale)"),
         Flag(
             "keep",
             "uint",
-            "Treat FILE as a directory: add a backup, and keep this many, the newest with --images",
+            "Treat FILE as a directory: add a backup, and keep this many, the newest with images",
             parse=unsigned,
         ),
         _PASSPHRASE,

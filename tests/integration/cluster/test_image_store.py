@@ -395,8 +395,8 @@ def test_recovery_takes_blobs_from_a_backup_and_from_workers(
     cluster.docker("m1", "service", "create", *options, "run")
     eventually(lambda: running(cluster, "run"))
     secret = ("--passphrase-file", "-")
-    cluster.swarm("m2", "backup", *secret, tmp_path / "plain", data="sesame")
-    cluster.swarm("m2", "backup", "--images", *secret, tmp_path / "full", data="sesame")
+    cluster.swarm("m2", "backup", "--images=false", *secret, tmp_path / "plain", data="sesame")
+    cluster.swarm("m2", "backup", *secret, tmp_path / "full", data="sesame")
     assert b"/www" not in (tmp_path / "full").read_bytes()
     (tmp_path / "short").write_bytes((tmp_path / "full").read_bytes()[:-30])
 

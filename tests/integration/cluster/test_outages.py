@@ -208,7 +208,8 @@ def test_cluster_stores_the_memory_of_tasks(cluster, tmp_path):
 
     def read_mebibytes():
         (file := tmp_path / "state").unlink(missing_ok=True)
-        cluster.swarm("m1", "backup", "--passphrase-file", "-", file, data="sesame")
+        options = ("--images=false", "--passphrase-file", "-")
+        cluster.swarm("m1", "backup", *options, file, data="sesame")
         line, _, body = file.read_bytes().partition(b"\n")
         key = backupfile.by_passphrase(backupfile.read_header(line), "sesame")
         (use,) = (n.description.memory for n in open_backup(body, key).view.nodes if n.name == host)
