@@ -73,6 +73,7 @@ ADDITIONS = frozenset(
         "StackVariables.generated",
         "Unreachable",
         "UpdateCause.PASSWORD_KEPT",
+        "UpdateStatus.starts_served",
         "UpgradePhase",
         "VolumeBinding.hostnames",
         "WaitKind.DATABASE",

@@ -390,6 +390,8 @@ class UpdateStatus(Stored, frozen=True):
         failure: why the leader has found the new version failing although its tasks run.
         rollback_cause: why the update was rolled back; "" if it was not, or by a user.
         report: what `message` is rendered from.
+        starts_served: whether the service was stopped during this pause while the version that
+            has served still ran, so that it starts with that one again.
     """
 
     state: UpdateState
@@ -402,6 +404,7 @@ class UpdateStatus(Stored, frozen=True):
     failure: str = ""
     rollback_cause: str = ""
     report: UpdateReport | None = None
+    starts_served: bool = False
 
 
 class ServiceEndpoint(Stored, frozen=True):

@@ -135,8 +135,9 @@ def version_after(draft: Draft, newest: Task) -> int:
 def choose_first_version(draft: Draft) -> int:
     """Return the version for a new slot; 0 means the present one.
 
-    After a failed update that is the last one that served, if other slots still run it, or if it
-    has no files that a later version may have written and the update has not stopped it.
+    After a failed update that is the last one that served, if other slots still run it or did so
+    until the service was stopped, or if it has no files that a later version may have written and
+    the update has not stopped it.
     """
     service = draft.service
     assert service is not None
@@ -148,7 +149,9 @@ def choose_first_version(draft: Draft) -> int:
     is_stateless = not spec.task.container.keeps_writes
     was_kept = is_paused_by_gate(service) or starts_first(service.spec)
     versions = (task.spec_version for task in draft.state.tasks if is_wanted(task))
-    is_safe = (is_stateless and was_kept) or service.served_version in versions
+    is_safe = (
+        (is_stateless and was_kept) or status.starts_served or service.served_version in versions
+    )
     return service.served_version if is_safe else 0
 
 

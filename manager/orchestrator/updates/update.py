@@ -34,6 +34,7 @@ from manager.orchestrator.replacing.procedure import (
     replace_task,
 )
 from manager.orchestrator.replacing.serving import (
+    choose_first_version,
     find_incumbent,
     has_replicated_data,
     is_spare,
@@ -69,15 +70,17 @@ from manager.orchestrator.updates.verdict import list_failures, stop_if_failed
 from manager.orchestrator.waits.dependencies import is_paused_by_gate
 from manager.store.database_changes import await_change
 from manager.store.tasks.slots import Slot, is_wanted, slot_of
+from proto.levels import FEATURE_LEVEL
 from proto.objects import (
     NANOSECONDS,
     PasswordChange,
+    ReplicatedMode,
     Task,
     UpdateCause,
     UpdateState,
     WaitKind,
 )
-from proto.services.choices import UPDATE_TIMEOUT
+from proto.services.choices import UPDATE_TIMEOUT, is_stopped
 from proto.services.waits import Awaited, Blocks, Wait, make_wait
 from proto.states import TaskState
 
@@ -97,6 +100,7 @@ def update(draft: Draft) -> None:
     if gate and not gate.failure and is_paused_by_gate(draft.service):
         set_state(draft, UpdateState.UPDATING, UpdateCause.IN_PROGRESS)  # Another run has begun.
     if is_paused(draft.service):
+        _note_stop(draft)
         return
     dirty = {slot: task for slot, task in newest.items() if is_dirty(draft, task)}
     dirty |= draft.closed.stale
@@ -150,6 +154,16 @@ def _is_held(draft: Draft, newest: Iterable[Task]) -> bool:
         draft.wait(replace(wait, until=until))
         put_report(draft, replace(report, held_by=wait.reason))
     return True
+
+
+def _note_stop(draft: Draft) -> None:
+    """Keep the version that a service runs when it is stopped, since its tasks are deleted."""
+    service, view = draft.service, draft.context.view
+    assert service is not None
+    is_off = service.spec.mode == ReplicatedMode(replicas=0) or is_stopped(service.spec.labels)
+    can_store = view is not None and view.feature_level == FEATURE_LEVEL
+    if is_off and can_store and choose_first_version(draft):
+        put_status(draft, replace(get_status(draft), starts_served=True))
 
 
 def _has_begun(draft: Draft, newest: Iterable[Task]) -> bool:

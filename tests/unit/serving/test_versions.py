@@ -16,9 +16,11 @@ from proto.objects import (
     Placement,
     PortConfig,
     PortMode,
+    ReplicatedMode,
     ReplicatedVolume,
     UpdateConfig,
 )
+from proto.services.choices import STOPPED
 from proto.states import TaskState
 from tests.unit.serving.conftest import app, reserve
 
@@ -222,6 +224,27 @@ async def test_scaling_during_a_failed_update_adds_the_working_version(world):
     for replicas in (1, 3, 0, 2):
         await world.deploy(app("web", "crashes", update=FIRST, replicas=replicas))
         assert world.list_running("web") == ["1"] * replicas
+
+
+@pytest.mark.parametrize("mode", [None, GlobalMode()])
+@pytest.mark.parametrize("volumes", [(), ("data",)])
+async def test_stopped_service_starts_with_the_version_that_it_ran(world, mode, volumes):
+    """The update has failed before it stopped the old task."""
+    await world.deploy(app("web", "1", *volumes, mode=mode, on="w1"))
+    failed = app("web", "missing", *volumes, mode=mode, on="w1")
+    stopped = replace(failed, mode=mode or ReplicatedMode(replicas=0))
+    stopped = replace(stopped, labels=failed.labels | {STOPPED.label: "1"})
+    for spec, running in ((failed, ["1"]), (stopped, []), (failed, ["1"])):
+        await world.deploy(spec)
+        assert world.list_running("web") == running
+
+
+async def test_stop_does_not_bring_old_code_to_data_of_a_later_version(world):
+    """The new version has run, and may have converted it."""
+    await world.deploy(app("web", "1", "data"))
+    for replicas in (1, 0, 1):
+        await world.deploy(app("web", "crashes", "data", replicas=replicas))
+    assert world.events.count("start web 1") == 1
 
 
 async def test_kept_version_has_its_last_constraints(world):
