@@ -278,8 +278,8 @@ class NodeNetworks(Protocol):
     def here(self) -> Sequence[Network]:
         """Return the cluster's networks that have a container on this node."""
 
-    def containers_on(self, network_id: NetworkID) -> Sequence[ContainerPlace]:
-        """Return this node's containers on a network."""
+    def map_places(self) -> Mapping[NetworkID, Sequence[ContainerPlace]]:
+        """Return this node's containers on each network that has any."""
 
 
 class ImageBackup(Protocol):

@@ -154,8 +154,8 @@ def _in_use(request: web.Request) -> set[str]:
     try:
         networks = backend.control().networks
     except UnavailableError:
-        here = backend.node_networks.here()
-        return own | {one.id for one in here if backend.node_networks.containers_on(one.id)}
+        here = {one.id for one in backend.node_networks.here()}
+        return own | here.intersection(backend.node_networks.map_places())
     return own | ({one.id for one in networks.all()} - {one.id for one in networks.unused()})
 
 
@@ -271,7 +271,7 @@ async def inspect(request: web.Request) -> web.StreamResponse:
     if scope not in {"", SWARM_SCOPE}:
         raise NotFoundError("network", name, f"network {name} not found")
     backend, found = container_backend_of(request), _cluster_network(request, name)
-    members = network_to_json(found, backend.node_networks.containers_on(found.id))
+    members = network_to_json(found, backend.node_networks.map_places().get(found.id, ()))
     if backend.is_manager and (peers := backend.control().networks.peers(found)):
         members["Peers"] = [{"Name": node.name, "IP": node.status.addr} for node in peers]
     if flag(request, "verbose") and backend.is_manager:

@@ -63,32 +63,22 @@ class LocalNetworks:
         """Return the cluster's networks that this node knows: its containers', and the ingress."""
         return [_network(known) for known in self._network.here()]
 
-    def containers_on(self, network_id: NetworkID) -> Sequence[ContainerPlace]:
-        """Return this node's containers on a network."""
-        of_tasks = [
-            _place(
-                container_id,
-                task_name(one.spec.name, one.task.slot, one.task.node_id, one.task.id),
-                network_id,
-                attached.addresses or self._network.chosen_addresses(container_id, network_id),
-            )
-            for container_id, one in sorted(self._assignments().items())
-            for attached in one.task.networks
-            if attached.network_id == network_id
-        ]
-        others = [
-            _place(
-                one.id,
-                one.name,
-                network_id,
-                tuple(filter(None, (each.address, each.address6))),
-                each.mac,
-            )
-            for one in self._others()
-            for each in one.memberships
-            if each.network_id == network_id and each.mac
-        ]
-        return [*of_tasks, *others]
+    def map_places(self) -> Mapping[NetworkID, Sequence[ContainerPlace]]:
+        """Return this node's containers on each network that has any."""
+        found: dict[NetworkID, list[ContainerPlace]] = {}
+        for container_id, one in sorted(self._assignments().items()):
+            name = task_name(one.spec.name, one.task.slot, one.task.node_id, one.task.id)
+            for attached in one.task.networks:
+                key = attached.network_id
+                addresses = attached.addresses or self._network.chosen_addresses(container_id, key)
+                found.setdefault(key, []).append(_place(container_id, name, key, addresses))
+        for other in self._others():
+            for each in (each for each in other.memberships if each.mac):
+                key = NetworkID(each.network_id)
+                addresses = tuple(filter(None, (each.address, each.address6)))
+                place = _place(other.id, other.name, key, addresses, each.mac)
+                found.setdefault(key, []).append(place)
+        return found
 
 
 def _network(known: OverlayNetwork) -> Network:

@@ -123,10 +123,9 @@ class NoNetworks:
         """None."""
         return ()
 
-    def containers_on(self, network_id: NetworkID) -> tuple[ContainerPlace, ...]:
+    def map_places(self) -> Mapping[NetworkID, tuple[ContainerPlace, ...]]:
         """None."""
-        del network_id
-        return ()
+        return {}
 
 
 class NoVolumes:

@@ -144,8 +144,9 @@ def _networks_by_container(
         here, bridge = backend.node_networks.here(), backend.node_networks.bridge()
     except UnavailableError:
         return found  # The node is about to take over its networks; its containers can be listed.
+    members = backend.node_networks.map_places()
     for network in here:
-        for place in backend.node_networks.containers_on(network.id):
+        for place in members.get(network.id, ()):
             container = wanted.get(place.container_id)
             if container is None:
                 continue
@@ -155,8 +156,8 @@ def _networks_by_container(
             else:
                 asked = places.get(network.spec.name, {})
                 places[network.spec.name] = asked | endpoint_to_json(place, network)
-    for container_id, name, members in predefined_endpoints(wanted.values(), bridge):
-        found.setdefault(container_id, {})[name] = members
+    for container_id, name, endpoint in predefined_endpoints(wanted.values(), bridge):
+        found.setdefault(container_id, {})[name] = endpoint
     return found
 
 

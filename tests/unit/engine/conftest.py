@@ -51,6 +51,10 @@ class FakeNetworks:
         """Have none."""
         return ()
 
+    def map_places(self):
+        """Have none."""
+        return {}
+
     def all(self):
         """Have none."""
         return ()

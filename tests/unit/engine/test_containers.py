@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
+from unittest import mock
 from urllib.parse import quote
 
 import msgspec
@@ -127,10 +128,12 @@ async def test_the_networks_of_containers(served: Served, monkeypatch: pytest.Mo
         mac="02:42:0a:00:01:05",
         addresses=("10.0.1.5/24", "fd00::5/64"),
     )
-    monkeypatch.setattr(served.backend.node_networks, "here", lambda: (app,))
-    monkeypatch.setattr(
-        served.backend.node_networks, "containers_on", lambda _id: (place,), raising=False
-    )
+    other = Network(id=NetworkID("net2"), spec=NetworkSpec(name="other"))
+    map_places = mock.Mock(return_value={"net1": (place,)})
+    monkeypatch.setattr(served.backend.node_networks, "here", lambda: (app, other))
+    monkeypatch.setattr(served.backend.node_networks, "map_places", map_places)
+    await served.ask("GET", "/containers/json")
+    assert map_places.call_count == 1, "one pass over the containers serves all networks"
     for wanted in ("app", "net1"):
         text = quote(msgspec.json.encode({"network": [wanted]}).decode())
         (found,) = (await served.ask("GET", f"/containers/json?filters={text}")).json()
