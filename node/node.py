@@ -671,9 +671,9 @@ class SwarmNode:
         """Map each image in use to a container that uses it, if possible a running one."""
         return self._parts.resources.images_in_use()
 
-    def volumes_in_use(self) -> Mapping[str, tuple[ContainerID, ...]]:
-        """Map each volume in use to the containers that use it."""
-        return self._parts.resources.volumes_in_use()
+    def volumes_in_use(self, only: str = "") -> Mapping[str, tuple[ContainerID, ...]]:
+        """Map each volume in use, or at least `only`, to the containers that use it."""
+        return self._parts.resources.volumes_in_use(only)
 
     async def list_bound_volumes(self, *, is_fresh: bool = False) -> Collection[str] | None:
         """Return this node's volumes that services use; None if no manager has told it."""

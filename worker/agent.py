@@ -550,20 +550,26 @@ class Agent:
             uses.setdefault(image_id, []).append(container_id)
         return {image_id: tuple(ids) for image_id, ids in uses.items()}
 
-    def volumes_in_use(self) -> Mapping[str, tuple[ContainerID, ...]]:
-        """Return the containers of each volume in use. Those in a task history hold none."""
+    def volumes_in_use(self, only: str = "") -> Mapping[str, tuple[ContainerID, ...]]:
+        """Return the containers of each volume in use. Those in a task history hold none.
+
+        With `only`, the result is complete just for the volume of that name.
+        """
         uses: dict[str, list[ContainerID]] = {}
         ended = {NOBODY}
         for machine in self._table.machines.values():
             if machine.status.state.is_terminal and not machine.has_process:
                 ended.add(container_id_of(machine.task_id))
-                continue
-            templates = Templates(machine.assignment, self._facts)
-            for name in sorted(named_volumes(machine.assignment, templates)):
-                uses.setdefault(name, []).append(container_id_of(machine.task_id))
-        for volume in self.volumes.all():
-            if volume.owner not in ended:
-                uses.setdefault(volume.name, []).append(volume.owner)
+            elif any(
+                mount.type == "volume" and (only in {"", mount.source} or "{{" in mount.source)
+                for mount in machine.assignment.spec.task.container.mounts
+            ):
+                templates = Templates(machine.assignment, self._facts)
+                for name in sorted(named_volumes(machine.assignment, templates)):
+                    uses.setdefault(name, []).append(container_id_of(machine.task_id))
+        for name, owner in self.volumes.map_owners(only).items():
+            if owner not in ended:
+                uses.setdefault(name, []).append(owner)
         return {name: tuple(ids) for name, ids in uses.items()}
 
     def list_volume_mounts(self, kind: str = "volume") -> Iterator[tuple[TaskMachine, Mount]]:

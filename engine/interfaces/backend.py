@@ -531,8 +531,11 @@ class VolumeBackend(CoreBackend, Protocol):
     def volume_links(self) -> VolumeLinks:
         """The connections on which nodes report their volumes to the leader."""
 
-    def volumes_in_use(self) -> Mapping[str, Sequence[ContainerID]]:
-        """Return, for each volume in use, the containers that use it or are about to."""
+    def volumes_in_use(self, only: str = "") -> Mapping[str, Sequence[ContainerID]]:
+        """Return, for each volume in use, the containers that use it or are about to.
+
+        With `only`, the result is complete just for the volume of that name.
+        """
 
     async def list_bound_volumes(self, *, is_fresh: bool = False) -> Collection[str] | None:
         """Return this node's volumes that services use; None if no manager has told it."""

@@ -280,7 +280,7 @@ async def move(request: web.Request) -> web.StreamResponse:
 def _warn_of_lost_access(request: web.Request, volume: Volume) -> list[str]:
     """Name the running tasks whose successors may not mount a volume in its new collection."""
     backend = daemon_of(request)
-    users = backend.volumes_in_use().get(volume.name, ())
+    users = backend.volumes_in_use(volume.name).get(volume.name, ())
     names = {
         f"task {container.name}" if knows(request, container_resource(container)) else "a task"
         for container in filter(None, map(backend.container, users))

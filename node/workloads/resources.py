@@ -126,9 +126,9 @@ class NodeResources:
         """The directory with the node's copies of replicated volumes."""
         return self._config.state_dir / REPLICAS_DIRECTORY
 
-    def volumes_in_use(self) -> Mapping[str, tuple[ContainerID, ...]]:
-        """Map each volume in use to the containers that use it."""
-        uses = dict(self.agent.volumes_in_use()) if self.agent is not None else {}
+    def volumes_in_use(self, only: str = "") -> Mapping[str, tuple[ContainerID, ...]]:
+        """Map each volume in use, or at least `only`, to the containers that use it."""
+        uses = dict(self.agent.volumes_in_use(only)) if self.agent is not None else {}
         if self.standalone is not None:
             for name, containers in self.standalone.volumes_in_use().items():
                 uses[name] = (*uses.get(name, ()), *containers)

@@ -324,7 +324,7 @@ class Backend:
         """Have no services."""
         return ()
 
-    def volumes_in_use(self) -> Mapping[str, tuple[ContainerID, ...]]:
+    def volumes_in_use(self, _only: str = "") -> Mapping[str, tuple[ContainerID, ...]]:
         """None."""
         return {}
 

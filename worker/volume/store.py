@@ -547,6 +547,15 @@ class VolumeStore:
                     uses[name] = (*uses.get(name, ()), container.id)
         return uses
 
+    def map_owners(self, only: str = "") -> dict[str, ContainerID]:
+        """Return the owner of each volume of `all`, or `only` of one; NOBODY for most."""
+        if not only:
+            return {volume.name: volume.owner for volume in self.all()}
+        try:
+            return {only: self.inspect(only).owner}
+        except NotFoundError, RuntimeFailedError:  # `all` also leaves out a damaged record.
+            return {}
+
     def owned_by(self, owner: ContainerID) -> list[Volume]:
         """Return the anonymous volumes of a container, sorted by name."""
         assert owner

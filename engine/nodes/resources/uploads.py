@@ -48,7 +48,7 @@ class _Upload:
 
     def check_unused(self) -> None:
         self.staging.check_name()
-        if self.backend.volumes_in_use().get(self.name):
+        if self.backend.volumes_in_use(self.name).get(self.name):
             raise ConflictError(f"a container uses volume {self.name}: stop it for the upload")
 
     @contextlib.contextmanager

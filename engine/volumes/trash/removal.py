@@ -100,7 +100,7 @@ def _describe_removal(
 
 
 def _refuse_used(request: web.Request, name: str) -> None:
-    users = volume_backend_of(request).volumes_in_use().get(name, ())
+    users = volume_backend_of(request).volumes_in_use(name).get(name, ())
     if not users:
         return
     named = {}

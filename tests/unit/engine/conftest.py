@@ -377,7 +377,7 @@ class FakeBackend:
         """Have no services."""
         return ()
 
-    def volumes_in_use(self) -> Mapping[str, tuple[ContainerID, ...]]:
+    def volumes_in_use(self, _only: str = "") -> Mapping[str, tuple[ContainerID, ...]]:
         """Tell what the test says."""
         return self.volume_users
 

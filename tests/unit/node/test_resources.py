@@ -93,3 +93,14 @@ async def test_what_containers_have_is_in_use_before_an_agent_knows_them(node, t
     assert set(resources.images_in_use()) == (set() if is_known else {"sha256:1"})
     await agent.close()
     await running
+
+
+async def test_use_of_one_volume_reads_no_other_records(node, tmp_path, monkeypatch):
+    """Otherwise the removal of many volumes is quadratic."""
+    agent = new_agent(tmp_path, node[1], SimRuntime(SystemClock()))
+    for name, owner in (("owned", "c1"), ("other", "c2"), ("named", "")):
+        agent.volumes.create(name, now=1.0, owner=owner)
+    assert agent.volumes_in_use() == {"owned": ("c1",), "other": ("c2",)}
+    monkeypatch.setattr(agent.volumes, "all", None)
+    assert agent.volumes_in_use("owned") == {"owned": ("c1",)}
+    assert agent.volumes_in_use("named") == agent.volumes_in_use("missing") == {}
