@@ -213,16 +213,19 @@ class ImageStore:
                 f"wanted {wanted}, actual: {found}",
             )
 
-    def images(self) -> list[Image]:
-        """Return all images, the newest first."""
-        parts = self._parts()
-        visible = {
+    def list_ids(self) -> set[ImageID]:
+        """Return the IDs of all images."""
+        return {
             image_id
-            for held in parts.values()
+            for held in self._parts().values()
             for image_id, record in held.images.items()
             if not record.is_hidden
         }
-        found = [self._content.image(image_id, parts) for image_id in visible]
+
+    def images(self) -> list[Image]:
+        """Return all images, the newest first."""
+        parts = self._parts()
+        found = [self._content.image(image_id, parts) for image_id in self.list_ids()]
         return sorted(found, key=lambda image: (-image.created, image.id))
 
     def layer_bytes(self) -> dict[str, int]:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import AsyncGenerator, AsyncIterator, Iterable, Sequence
+from collections.abc import AsyncGenerator, AsyncIterator, Collection, Iterable, Sequence
 from functools import partial
 
 from aiohttp import web
@@ -163,10 +163,10 @@ def _users(request: web.Request) -> Counter[ImageID]:
     return Counter(container.image_id for container in visible_containers(request))
 
 
-def _visible_uses(request: web.Request) -> Uses:
+def _visible_uses(request: web.Request, uses: Uses) -> Uses:
     """Return the images of the containers that the caller may see; only those stop a removal."""
     if visibility_of(request).is_complete:
-        return image_backend_of(request).images_in_use()
+        return uses
     containers = sorted(visible_containers(request), key=lambda container: container.is_up)
     return {
         container.image_id: ImageUse(container_id=container.id, is_running=container.is_up)
@@ -239,14 +239,14 @@ def _tell(request: web.Request, collection: str, action: str, image: str, name: 
 
 
 def _told_removals(
-    request: web.Request, deleted: Iterable[Deletion], images: Iterable[Image]
+    request: web.Request, deleted: Iterable[Deletion], ids: Collection[str]
 ) -> list[Deletion]:
     """Add events for the names and images that a removal has removed, but not for layers.
 
-    `images` are the images that existed before the removal. The result has each step once, although
+    `ids` are of the images that existed before the removal. The result has each step once, although
     it may have been made in several collections.
     """
-    ids, steps = {image.id for image in images}, {}
+    steps = {}
     for step in deleted:
         steps[step.untagged, step.deleted] = step
         if step.untagged:
@@ -279,12 +279,12 @@ async def tag(request: web.Request) -> web.StreamResponse:
 async def remove(request: web.Request) -> web.StreamResponse:
     """Remove a name of an image; the last name takes the image with it."""
     images = _images(request)
-    before = images.images()
+    before, uses = images.list_ids(), image_backend_of(request).images_in_use()
     deleted = await images.remove(
         request.match_info["name"],
         force=flag(request, "force"),
-        in_use=_visible_uses(request),
-        in_hidden_use=image_backend_of(request).images_in_use(),
+        in_use=_visible_uses(request, uses),
+        in_hidden_use=uses,
     )
     deleted = _told_removals(request, deleted, before)
     return json_response(deleted_to_json(deleted))
@@ -300,11 +300,11 @@ async def _prune(request: web.Request, filters: Filters, tell: Removed) -> Json:
     images = _images(request)
     only_dangling = flag_of(filters, "dangling", default=True)
     others = {name: values for name, values in filters.items() if name != "dangling"}
-    before = images.images()
+    before, uses = images.list_ids(), image_backend_of(request).images_in_use()
     deleted, freed_bytes = await images.prune(
         all=not only_dangling,
-        in_use=_visible_uses(request),
-        in_hidden_use=image_backend_of(request).images_in_use(),
+        in_use=_visible_uses(request, uses),
+        in_hidden_use=uses,
         filters=others,
     )
     deleted = _told_removals(request, deleted, before)

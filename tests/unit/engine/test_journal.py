@@ -6,6 +6,7 @@ import asyncio
 import time
 from contextlib import aclosing
 from typing import TYPE_CHECKING, Any
+from unittest import mock
 
 import msgspec
 import pytest
@@ -81,8 +82,12 @@ async def test_images_have_events(served: Served, monkeypatch: pytest.MonkeyPatc
         )
 
     monkeypatch.setattr(images, "remove", remove)
-    monkeypatch.setattr(served.backend, "images_in_use", dict, raising=False)
+    monkeypatch.setattr(images, "list_ids", lambda: {"sha256:a"}, raising=False)
+    monkeypatch.setattr(images, "images", None)  # A removal describes no other image.
+    uses = mock.Mock(wraps=dict)
+    monkeypatch.setattr(served.backend, "images_in_use", uses, raising=False)
     assert (await served.ask("DELETE", "/images/web:1")).status == 200
+    assert uses.call_count == 1
     answer = await served.ask("GET", f"/events?since=1&until={time.time() + 0.1}")
     events = [msgspec.json.decode(line) for line in answer.body.splitlines()]
     assert [(one["Type"], one["Action"], one["Actor"]["ID"]) for one in events] == [
