@@ -34,7 +34,7 @@ from proto.objects import DATA_PATH_PORT, Network, Node, NodeState, PortMode
 from proto.states import TaskState
 
 ANSWER_SECONDS_MAX = 8.0
-"""How long a node may take for one test, which itself lasts two seconds."""
+"""How long a node may take for one test, which itself lasts up to two seconds."""
 
 HANDSHAKE_SECONDS = 5.0
 """The pause before a test is repeated in which an encrypted network has lost packets.

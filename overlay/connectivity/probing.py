@@ -13,7 +13,8 @@ import ipaddress
 import select
 import socket
 import struct
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import msgspec
@@ -41,7 +42,15 @@ SEND_AT_SECONDS = (0.0, 0.15, 0.4, 0.8, 1.3)
 """When the probes are sent: several times, since nodes do not begin at the same moment."""
 
 PROBING_SECONDS = 2.0
-"""How long a node listens."""
+"""How long a node listens at most."""
+
+HURRIED_SECONDS = 0.04
+"""The pause between the remaining rounds once everything has arrived.
+
+Then all other nodes are listening. They get as many probes as otherwise, but sooner.
+"""
+
+_CLOSING_THREADS_MAX = 32
 
 # linux/if_packet.h, linux/if_ether.h, linux/filter.h
 _SOL_PACKET, _PACKET_VNET_HDR, _PACKET_IGNORE_OUTGOING = 263, 15, 23
@@ -111,10 +120,12 @@ def probe(
     text = f"swarm ping {examination.id}".encode()
     with contextlib.ExitStack() as stack:
         pinger = stack.enter_context(opened_pinger(home, nodes, text))
-        links = {}
+        links: dict[NetworkID, socket.socket] = {}
         for network_id, way in ways.items():
             with heard.testing(network_id):
                 links[network_id] = stack.enter_context(_opened_link(way, examination.id, home))
+        stack.callback(_close_together, links.values())
+        awaited = _Awaited(examination, {key: ways[key] for key in links}, nodes)
         poll = select.poll()
         networks = {link.fileno(): network_id for network_id, link in links.items()}
         for descriptor in (*networks, *pinger.descriptors()):
@@ -125,15 +136,51 @@ def probe(
             for network_id, link in links.items():
                 with heard.testing(network_id):
                     _send(link, examination, own, ways[network_id])
-            for descriptor in ready_until(poll, begun + until, clock):
-                if descriptor not in networks:
+            is_hurried = awaited.is_over(heard)
+            end = clock.monotonic() + HURRIED_SECONDS if is_hurried else begun + until
+            for descriptor in ready_until(poll, end, clock):
+                if (key := networks.get(descriptor)) is None:
                     heard.answered |= pinger.receive(descriptor)
-                    continue
-                network_id = networks[descriptor]
-                with heard.testing(network_id):
-                    found = _received(links[network_id], examination.id, own)
-                    heard.probes.setdefault(network_id, []).extend(found)
+                else:
+                    with heard.testing(key):
+                        found = _received(links[key], examination.id, own)
+                        heard.probes.setdefault(key, []).extend(found)
+                        awaited.note(key, found)
+                if not is_hurried and awaited.is_over(heard):
+                    break
     return heard
+
+
+class _Awaited:
+    """What has yet to arrive in a test without faults. A search for sizes is never hurried."""
+
+    def __init__(
+        self,
+        examination: NetworkExamination,
+        ways: Mapping[NetworkID, Way],
+        nodes: Collection[NodeID],
+    ) -> None:
+        self._is_search = bool(examination.sizes)
+        self._nodes = nodes
+        self._probes = {
+            (network_id, peer, kind)
+            for network_id, way in ways.items()
+            for peer in way.peers
+            for kind, _ in kinds_to_send(way.mtu, ())
+        }
+
+    def note(self, network_id: NetworkID, found: Iterable[ReceivedProbe]) -> None:
+        right = (one.probe for one in found if one.is_right)
+        self._probes.difference_update((network_id, one.sender, one.kind) for one in right)
+
+    def is_over(self, heard: Heard) -> bool:
+        return not (self._is_search or self._probes) and heard.answered.issuperset(self._nodes)
+
+
+def _close_together(links: Iterable[socket.socket]) -> None:
+    """Closing a packet socket waits some 20 ms for the kernel, and several can share that wait."""
+    with ThreadPoolExecutor(_CLOSING_THREADS_MAX) as threads:
+        list(threads.map(socket.socket.close, links))
 
 
 def ready_until(poll: select.poll, until: float, clock: Clock) -> Iterator[int]:
