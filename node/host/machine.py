@@ -16,7 +16,7 @@ from engine.interfaces.backend import NETWORK_DRIVERS, NodeInfo
 from node.host.addresses import InterfaceAddress
 from node.host.booting import read_boot, request_reboot
 from overlay.gwbridge.ipam import reported_networks
-from overlay.gwbridge.links import has_ipv6
+from overlay.gwbridge.links import find_link, has_ipv6
 from overlay.instance import is_node_link
 from overlay.kernel import rtnetlink
 from overlay.kernel.netlink import NetlinkSocket
@@ -221,16 +221,17 @@ def machine_addresses(*, is_lasting: bool = True) -> list[InterfaceAddress]:
         is_lasting: whether to leave out the temporary ones.
     """
     with NetlinkSocket() as route:
-        links = [rtnetlink.parse_link(body) for body in route.dump(rtnetlink.list_links())]
         found = [rtnetlink.parse_address(body) for body in route.dump(rtnetlink.list_addresses())]
         found6 = [
             rtnetlink.parse_address6(body) for body in route.dump(rtnetlink.list_addresses6())
         ]
-    both: list[rtnetlink.Address | rtnetlink.Address6] = [*found]
-    both += [address for address in found6 if address.is_lasting or not is_lasting]
+        both: list[rtnetlink.Address | rtnetlink.Address6] = [*found]
+        both += [address for address in found6 if address.is_lasting or not is_lasting]
+        both = [a for a in both if not (a.interface.ip.is_loopback or a.interface.ip.is_link_local)]
+        links = [find_link(route, index) for index in {address.index for address in both}]
     outer = {
         link.index: link
-        for link in links
+        for link in filter(None, links)
         if not is_node_link(link.name) and link.group != rtnetlink.BRIDGE_GROUP
     }
     return [
@@ -239,8 +240,6 @@ def machine_addresses(*, is_lasting: bool = True) -> list[InterfaceAddress]:
         )
         for address in both
         if address.index in outer
-        and not address.interface.ip.is_loopback
-        and not address.interface.ip.is_link_local
     ]
 
 

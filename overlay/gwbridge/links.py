@@ -644,6 +644,17 @@ def index_of(route: NetlinkSocket, name: str) -> int:
     return rt.parse_link(body).index
 
 
+def find_link(route: NetlinkSocket, which: str | int) -> rt.Link | None:
+    """Return a link by its name or index, without listing those of all containers."""
+    try:
+        (body,) = route.request(rt.get_link(which))
+    except OSError as error:
+        if error.errno != errno.ENODEV:
+            raise
+        return None
+    return rt.parse_link(body)
+
+
 def links_by_name(route: NetlinkSocket) -> dict[str, rt.Link]:
     """List the links of the socket's namespace."""
     links = (rt.parse_link(body) for body in route.dump(rt.list_links()))

@@ -31,6 +31,7 @@ from overlay.gwbridge.links import (
     accept_detours,
     allow_ipv6,
     delete_links,
+    find_link,
     links_by_name,
     list_addresses,
 )
@@ -166,8 +167,8 @@ class Tunnel:
         """Tell whether the devices are there and complete; they go with `wireguard-go`."""
         netns.enter_namespace(home)
         with NetlinkSocket() as route:
-            up = {link.name for link in links_by_name(route).values() if link.is_up}
-        return all(self._names[slot] in up for slot in self._ends)
+            links = [find_link(route, self._names[slot]) for slot in self._ends]
+        return all(link is not None and link.is_up for link in links)
 
     def renew(self, home: int, known: tuple[str, str]) -> bool:
         """Take the next step of a change of the key, if it is time for one.
