@@ -21,8 +21,9 @@ from proto.networking.networks import Endpoint
 
 def wanted(state: NetworkState, network_id: NetworkID, own: NodeID) -> Entries:
     """List the entries of a whole network."""
-    nodes = node_addresses(state, network_id, own)
-    return _entries(state.endpoints.get(network_id, {}).values(), nodes)
+    endpoints = state.endpoints.get(network_id, {}).values()
+    nodes = node_addresses(state, network_id, own, {endpoint.node_id for endpoint in endpoints})
+    return _entries(endpoints, nodes)
 
 
 def wanted_of(

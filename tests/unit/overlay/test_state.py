@@ -172,3 +172,17 @@ def test_the_entries_of_a_node_that_goes_with_its_last_endpoint_are_deleted() ->
 
     present, desired = forwarding.wanted_of(state, NET, HERE, changes.endpoints[NET])
     assert (present.keys(), desired) == (before.keys(), {})
+
+
+def test_entries_need_only_the_addresses_of_their_networks_nodes(monkeypatch) -> None:
+    """Otherwise each check costs the number of networks times that of all nodes."""
+    state, asked = known(endpoint("a", "10.0.1.10")), []
+    state.apply(NetworkUpdate(version=2, peers=(OverlayPeer(node_id="idle", address="192.0.2.9"),)))
+
+    def map_destinations(state, own, concerned, **options):
+        asked.append(concerned)
+        return paths.map_destinations(state, own, concerned, **options)
+
+    monkeypatch.setattr(forwarding, "map_destinations", map_destinations)
+    assert len(forwarding.wanted(state, NET, HERE)) == 2
+    assert asked == [{THERE}]
