@@ -35,6 +35,14 @@ _TRUE = frozenset({"1", "t", "true"})
 _DECODER = msgspec.json.Decoder(LoggedTask)
 
 
+def _read_origin(config: ContainerConfig) -> TaskOrigin:
+    if ORIGIN_LABEL in config.labels:
+        return msgspec.json.decode(config.labels[ORIGIN_LABEL], type=TaskOrigin)
+    slot = config.name.rpartition(".")[0].rpartition(".")[2]
+    stack = config.labels.get(NAMESPACE_LABEL, "")
+    return TaskOrigin(stack=stack, slot=int(slot) if slot.isdecimal() else 0)
+
+
 def _describe(directory: ContainerDirectory, config: ContainerConfig) -> LoggedTask | None:
     """Describe the container of a task; None for any other, and for one that has no log."""
     labels, is_readable = config.labels, config.log.driver != "none"
@@ -43,20 +51,13 @@ def _describe(directory: ContainerDirectory, config: ContainerConfig) -> LoggedT
     files = [path.stat() for path in paths(directory.log_directory)]
     if is_readable and not files:
         return None
-    if ORIGIN_LABEL in labels:
-        origin = msgspec.json.decode(labels[ORIGIN_LABEL], type=TaskOrigin)
-    else:
-        slot = config.name.rpartition(".")[0].rpartition(".")[2]
-        origin = TaskOrigin(
-            stack=labels.get(NAMESPACE_LABEL, ""), slot=int(slot) if slot.isdecimal() else 0
-        )
     ended = directory.exit_status()
     return LoggedTask(
         id=labels[_LABEL + "task.id"],
         service_id=labels[_LABEL + "service.id"],
         service_name=labels[_LABEL + "service.name"],
         node_id=labels[_LABEL + "node.id"],
-        origin=origin,
+        origin=_read_origin(config),
         started_ns=(directory.path / "container.json").stat().st_mtime_ns,
         finished_ns=0 if ended is None else int(ended.finished_at * NANOSECONDS),
         exit_code=None if ended is None else ended.exit_code,
@@ -142,11 +143,11 @@ def _read_records(root: Path, service_id: str) -> Iterator[LoggedTask]:
 def list_tasks(root: Path, containers: Path, service: str, stack: str) -> list[LoggedTask]:
     """Return the present and removed tasks of the services with an ID or name, or of a stack."""
 
-    def is_wanted(task: LoggedTask) -> bool:
+    def is_wanted(service_id: str, service_name: str, origin: TaskOrigin) -> bool:
         # A service can be adopted by a stack, so its name counts too.
         if stack:
-            return task.origin.stack == stack or task.service_name.startswith(stack + "_")
-        return service in {task.service_id, task.service_name}
+            return origin.stack == stack or service_name.startswith(stack + "_")
+        return service in {service_id, service_name}
 
     found: dict[str, LoggedTask] = {}
     # Containers come first: one that is removed meanwhile is among the entries by then.
@@ -154,11 +155,16 @@ def list_tasks(root: Path, containers: Path, service: str, stack: str) -> list[L
         directory = ContainerDirectory(path, path)
         with contextlib.suppress(FileNotFoundError):
             config = directory.config()
-            if config and (task := _describe(directory, config)) and is_wanted(task):
+            if config is None or PREPARED_LABEL not in config.labels:
+                continue
+            key, name = (config.labels[f"{_LABEL}service.{field}"] for field in ("id", "name"))
+            if is_wanted(key, name, _read_origin(config)) and (
+                task := _describe(directory, config)
+            ):
                 found[task.id] = task
     for service_id in list_services(root):
         for task in _read_records(root, service_id):
-            if not is_wanted(task):
+            if not is_wanted(task.service_id, task.service_name, task.origin):
                 break
             found[task.id] = task
     return list(found.values())

@@ -1,6 +1,7 @@
 """Which logs a node keeps, and for how long."""
 
 import asyncio
+from unittest import mock
 
 import msgspec
 import pytest
@@ -121,3 +122,17 @@ def test_flood_does_not_displace_other_services(monkeypatch):
     assert choose_deleted(quiet + flood, 10, -5) == quiet + flood
     monkeypatch.setattr(budget, "TASKS_MAX", 3)
     assert choose_deleted(quiet + flood, 10, 10**9) == flood[:3]
+
+
+def test_list_reads_no_logs_of_other_services(node, monkeypatch):
+    """Their configuration tells that they are not wanted."""
+    node.remove("present")
+    path = node.containers / "present"
+    (node.containers / ".present").rename(path)
+    (path / "log").write_text("line")
+    describe = mock.Mock(wraps=store._describe)
+    monkeypatch.setattr(store, "_describe", describe)
+    assert node.list_kept("other") == node.list_kept("", "bank") == {}
+    assert describe.call_count == 0
+    assert node.list_kept() == node.list_kept("", ORIGIN.stack) == {"present": ORIGIN}
+    assert describe.call_count == 2
