@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from functools import partial
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 import structlog
 from msgspec.structs import replace
@@ -53,14 +53,22 @@ _RETURNS_MAX = 2
 _RETRY = Retry("rollout_not_recorded", 0.5, 15.0, "info")
 
 
+class _Rest(NamedTuple):
+    """Until when (monotonic) an ended rollout is not judged, unless it or its services change."""
+
+    until: float
+    subject: tuple[GitDeployment, list[tuple[Service, int]]]
+
+
 async def keep_rollouts(context: Context) -> None:
     """Work until cancelled. Tasks change too often to be watched, so open rollouts are polled."""
     store = context.manager.store
     returns = WorkQueue(partial(_return_stack, context), _RETRY, runs_max=_RETURNS_MAX)
+    rests: dict[str, _Rest] = {}
 
     async def reconcile() -> Result:
         rows = store.view().table(GitDeployment).find("is_watched", True)
-        pauses = [await _judge(context, row) for row in sorted(rows, key=lambda row: row.id)]
+        pauses = await _judge_due(context, sorted(rows, key=lambda row: row.id), rests)
         watched = store.view().table(GitDeployment).find("is_watched", True)
         due = (row.id for row in watched if row.rollout and rollouts.is_return_due(row.rollout))
         returns.set_keys(dict.fromkeys(sorted(due)))
@@ -75,6 +83,29 @@ def _list_services(view: View, rollout: Rollout) -> list[tuple[Service, int]]:
         (view.services.get(ServiceID(key)), number) for key, number in rollout.versions.items()
     )
     return [(service, number) for service, number in found if service is not None]
+
+
+async def _judge_due(
+    context: Context, rows: list[GitDeployment], rests: dict[str, _Rest]
+) -> list[float]:
+    """Judge rollouts, and return the pause after each.
+
+    An ended one keeps its slow pace while others are open. Those that are nearly due are judged
+    early, so that they share a run.
+    """
+    for key in rests.keys() - {row.id for row in rows}:
+        del rests[key]
+    pauses = []
+    for row in rows:
+        assert row.rollout is not None
+        subject = row, _list_services(context.manager.store.view(), row.rollout)
+        rest, now = rests.get(row.id), context.clock.monotonic()
+        if rest and rest.subject == subject and rest.until - now > _CHECK_SECONDS:
+            pauses.append(rest.until - now)
+            continue
+        pauses.append(await _judge(context, row))
+        rests[row.id] = _Rest(now + pauses[-1] if row.rollout.ended_at else now, subject)
+    return pauses
 
 
 async def _judge(context: Context, row: GitDeployment) -> float:
