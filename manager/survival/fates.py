@@ -18,15 +18,17 @@ from manager.store.tasks.slots import is_wanted
 from manager.store.volumes import anonymous, rows
 from manager.store.volumes.replicated.rows import is_up, list_data_names, list_mounted
 from manager.survival import copies, names
-from proto.ids import NodeID
+from proto.ids import NodeID, ServiceID
 from proto.monitoring.checks import some_of
-from proto.objects import ReplicatedVolume, Service, VolumeContent, is_global, is_job
+from proto.objects import ReplicatedVolume, Service, ServiceSpec, VolumeContent, is_global, is_job
 from proto.parsing.names import NAMESPACE_LABEL
+from proto.services.dependencies import dependencies_of
 from proto.services.restarts import is_moved
 from proto.services.survival import Effect, Fate, Reason
 from proto.states import TaskState
 from proto.volumes.hostpaths import HOME_LABEL, list_tied_paths
 from scheduler import has_eligible
+from scheduler.usage import Needs, needs_of
 
 NO_QUORUM = Reason(
     "quorum", "the managers lose their quorum", "keep a majority of three or five managers up"
@@ -65,7 +67,7 @@ class Forecaster:
         # Their migrations have to complete first.
         peers = {row.id for stack in stacks for row in view.services.find("stack", stack)}
         simulation = _simulate(Transaction(view, now).to_view(), now)
-        changed = peers.union(service.id for service in judged)
+        self._changed = changed = peers.union(service.id for service in judged)
         self._now = now + simulation.run(services=changed, checkpoint=checkpoint).seconds
         self._view = copies.add_planned(simulation.view, self._now) if is_plan else simulation.view
         self._places = {service.id: _list_places(self._view, service) for service in judged}
@@ -84,6 +86,7 @@ class Forecaster:
         view, has_quorum = self._view, keeps_quorum(self._view, killed)
         if has_quorum and any(own and own.issubset(killed) for own in self._places.values()):
             hit = {t.service_id for key in killed for t in view.tasks.find("node_id", key)}
+            hit = _select_relevant(view, self._changed, hit)
             simulation = _simulate(view, self._now)
             simulation.run(killed, services=hit, checkpoint=self._checkpoint)
             view = simulation.view
@@ -123,6 +126,37 @@ class Forecaster:
 def name_application(service: Service) -> str:
     """Return the name of a service's stack, or else its own."""
     return service.spec.labels.get(NAMESPACE_LABEL) or service.spec.name
+
+
+def _select_relevant(view: View, judged: set[ServiceID], hit: set[ServiceID]) -> set[ServiceID]:
+    """Return those of the services on lost nodes whose moves can affect the judged ones.
+
+    That is all of them if a judged one competes for resources or ports, has a replicated volume,
+    or shares a mount with another one or waits for it.
+    """
+    if hit <= judged:
+        return hit
+    own, others = _list_specs(view, judged), _list_specs(view, hit - judged)
+    if any(needs_of(spec) != Needs() or list_mounted(view, spec.task) for spec in own):
+        return hit
+    sources = {mount.source for spec in own for mount in spec.task.container.mounts} - {""}
+    awaited = {
+        prefix + name.lower()
+        for spec in own
+        for name in dependencies_of(spec.labels)
+        for prefix in ("", f"{spec.labels.get(NAMESPACE_LABEL, '')}_".lower())
+    }
+    for spec in others:
+        mounts = spec.task.container.mounts
+        if spec.name.lower() in awaited or any(mount.source in sources for mount in mounts):
+            return hit
+    return hit & judged
+
+
+def _list_specs(view: View, ids: Collection[ServiceID]) -> list[ServiceSpec]:
+    """Return the present specs of services, and those that their tasks may have."""
+    found = [row.spec for row in map(view.services.get, ids) if row is not None]
+    return found + [row.spec for key in ids for row in view.spec_versions.find("service_id", key)]
 
 
 def _simulate(view: View, now: float) -> Simulation:
