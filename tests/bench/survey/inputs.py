@@ -1,13 +1,14 @@
 """Draws the files and the cluster's objects that the steps work on; their counts have a scale."""
 
 import base64
+import gzip
 import json
 import string
 import time
 
 from lab.image import make_rootfs_tar
 from proto.parsing.names import NAMESPACE_LABEL
-from tests.integration.registry.site import PASSWORD, SHOP, image_of, small_image
+from tests.integration.registry.site import PASSWORD, SHOP, image_of, small_image, tar_of
 from tests.support import scansamples
 from tests.support.projectcluster import write_file
 
@@ -137,10 +138,16 @@ class Inputs:
         status = b"".join(scansamples.deb(name, "2") for name in packages)
         files = {"etc/os-release": scansamples.DEBIAN_12, scansamples.STATUS: status}
         self.site.alice.push("ops/debian", image_of(scansamples.layer_of(files)), "1")
+        files, manifest = {}, []
         for name in self.draw_names("images", "tag"):
             image = self.site.alice.push("ops/many", small_image(name), name)
             self.site.alice.push(f"ops/{name}", image, "1")
-            self.site.post(f"/images/web:1/tag?repo={name}&tag=1")
+            config, layer = f"{name}.json", f"{name}.tar"
+            files |= {config: image.blobs[0], layer: gzip.decompress(image.blobs[1])}
+            manifest.append({"Config": config, "RepoTags": [f"{name}:1"], "Layers": [layer]})
+        archive = self.top / "images.tar"
+        archive.write_bytes(tar_of(files | {"manifest.json": json.dumps(manifest).encode()}))
+        self.site.swarm("image", "load", "--input", str(archive))
 
     def create_stacks(self):
         for stack in self.draw_names("stacks", "stack"):
