@@ -596,7 +596,7 @@ class SwarmNode:
             remotes=self._parts.link.remotes.peers() if self._life.identity is not None else (),
             runtime=self._runtime_facts,
             counts=self._container_counts(),
-            images=len(self.images.images()),
+            images=len(self.images.list_ids()),
             proxies=shown_proxies(os.environ),
             warnings=tuple(
                 filter(

@@ -61,7 +61,7 @@ from worker.execution.reporter import Reporter
 from worker.execution.runner import Runner
 from worker.execution.taskimages import FetchStored, Images
 from worker.execution.waits import NO_TASK, SHOWN_SECONDS
-from worker.images.api import Image, ImageConfig
+from worker.images.api import Image
 from worker.network.following import NetworkFollower
 from worker.network.holding import HeldAssignments
 from worker.network.networking import NOBODY as NO_GUESTS
@@ -446,15 +446,24 @@ class Agent:
         running = sum(machine.has_process for machine in machines)
         return running, len(machines) - running
 
-    def containers(self, images: Mapping[ImageID, ImageConfig]) -> tuple[ContainerSummary, ...]:
+    def containers(
+        self, find_images: Callable[[set[ImageID]], Iterable[Image]], name: str | None = None
+    ) -> tuple[ContainerSummary, ...]:
         """Return this node's containers, including those that have ended and are kept.
 
         Args:
-            images: the configs of the node's images.
+            find_images: returns those of the node's images that have some IDs.
+            name: the exact name or ID of the only one that is wanted.
         """
-        found = (
-            summary_of(machine, images, self._facts) for machine in self._table.machines.values()
-        )
+        machines = [
+            machine
+            for machine in self._table.machines.values()
+            if name is None
+            or name in {container_id_of(machine.task_id), full_name(machine.assignment)}
+        ]
+        ids = {machine.prepared.image_id for machine in machines if machine.prepared is not None}
+        images = {image.id: image.config for image in find_images(ids)}
+        found = (summary_of(machine, images, self._facts) for machine in machines)
         return tuple(summary for summary in found if summary is not None)
 
     def container_of(

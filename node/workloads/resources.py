@@ -163,13 +163,10 @@ class NodeResources:
         own = None if self.standalone is None else self.standalone.summary(name)
         if own is not None:
             return own
-        return next((one for one in self._task_containers() if name in {one.id, one.name}), None)
+        return next(iter(self._task_containers(name)), None)
 
-    def _task_containers(self) -> tuple[ContainerSummary, ...]:
-        if self.agent is None:
-            return ()
-        images = {image.id: image.config for image in self._images.images()}
-        return self.agent.containers(images)
+    def _task_containers(self, name: str | None = None) -> tuple[ContainerSummary, ...]:
+        return () if self.agent is None else self.agent.containers(self._images.images, name)
 
     def follow(self, follower: Follower) -> None:
         """Call a function with each event of a container from now on."""

@@ -13,7 +13,7 @@ import asyncio
 import platform as machines
 import tarfile
 import threading
-from collections.abc import AsyncIterator, Callable, Mapping, Sequence
+from collections.abc import AsyncIterator, Callable, Container, Mapping, Sequence
 from functools import partial
 from pathlib import Path
 from typing import Self
@@ -222,10 +222,10 @@ class ImageStore:
             if not record.is_hidden
         }
 
-    def images(self) -> list[Image]:
-        """Return all images, the newest first."""
-        parts = self._parts()
-        found = [self._content.image(image_id, parts) for image_id in self.list_ids()]
+    def images(self, among: Container[str] | None = None) -> list[Image]:
+        """Return all images, or those with some IDs, the newest first."""
+        parts, ids = self._parts(), self.list_ids()
+        found = [self._content.image(key, parts) for key in ids if among is None or key in among]
         return sorted(found, key=lambda image: (-image.created, image.id))
 
     def layer_bytes(self) -> dict[str, int]:

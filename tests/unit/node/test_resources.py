@@ -2,6 +2,7 @@
 
 import asyncio
 import random
+from unittest import mock
 
 import msgspec
 import pytest
@@ -11,9 +12,11 @@ from manager.dispatcher.switch import DispatcherSwitch
 from node.settings.config import DaemonConfig
 from node.workloads.resources import NodeResources
 from proto.clock import SystemClock
-from proto.objects import NodeDescription
+from proto.ids import container_id_of
+from proto.objects import NodeDescription, ServiceSpec, Task
 from tests.support.simruntime import SimNetwork, SimRuntime
 from worker.agent import Agent
+from worker.api import Assignment
 from worker.images.store import ImageStore
 from worker.runtime.api import ContainerConfig, ContainerMount
 from worker.task.container import PREPARED_LABEL, prepared_label
@@ -104,3 +107,27 @@ async def test_use_of_one_volume_reads_no_other_records(node, tmp_path, monkeypa
     monkeypatch.setattr(agent.volumes, "all", None)
     assert agent.volumes_in_use("owned") == {"owned": ("c1",)}
     assert agent.volumes_in_use("named") == agent.volumes_in_use("missing") == {}
+
+
+async def test_one_container_is_found_without_describing_others(node, tmp_path, monkeypatch):
+    """Nor the images that it does not use. Each exec begins with such a lookup."""
+    resources, images = node
+    resources.agent = agent = new_agent(tmp_path, images, SimRuntime(SystemClock()))
+    for key in ("t1", "t2"):
+        assignment = Assignment(
+            task=Task(id=key, service_id="s1", slot=1, spec_version=1), spec=ServiceSpec(name="web")
+        )
+        prepared = Prepared(image_id=f"sha256:{key}")
+        agent._table.machines[key] = mock.Mock(
+            task_id=key, assignment=assignment, prepared=prepared
+        )
+    monkeypatch.setattr(
+        "worker.agent.summary_of", describe := mock.Mock(side_effect=lambda m, *_: m)
+    )
+    monkeypatch.setattr(images, "images", find_images := mock.Mock(wraps=images.images))
+    assert resources.container("web.1.t2").task_id == "t2"
+    assert resources.container(container_id_of("t2")).task_id == "t2"
+    assert resources.container("web") is resources.container("") is None
+    assert describe.call_count == 2
+    assert find_images.call_args_list[0] == mock.call({"sha256:t2"})
+    assert len(resources.containers()) == 2
