@@ -138,7 +138,7 @@ vm-arm64: setup
 ##@ Benchmarks (tests/bench/README.md)
 .PHONY: bench bench-peer
 
-## One benchmark as a line of JSON: NAME=raft runs measure_raft.py with OPTIONS
+## One benchmark: NAME=survey runs measure_survey.py with OPTIONS
 bench: setup $(if $(filter ui,$(NAME)),browser)
 	@$(PY) tests/bench/measure_$(NAME).py $(OPTIONS)
 

@@ -25,7 +25,7 @@ from pathlib import Path
 sys.path.insert(0, str(Path(__file__).parents[2]))
 
 from tests.bench.measure_backup import measure_seconds
-from tests.bench.measure_services import cpu_seconds
+from tests.bench.measure_run import cpu_seconds
 from tests.bench.oneserver import count_cpu_seconds
 from tests.integration.backups.conftest import (
     find_content,
@@ -57,10 +57,10 @@ def measure_turn(database, seconds):
     host = database.cluster.host("m1")
     database.query("CHECKPOINT")
     time.sleep(6)
-    daemon, total = cpu_seconds(host), count_cpu_seconds(host)
+    daemon, total = cpu_seconds(host.daemon.pid), count_cpu_seconds(host)
     output = run_pgbench(database, "-n", "-c4", f"-T{seconds}")
     tps = float(re.search(r"tps = ([0-9.]+)", output)[1])
-    return tps, cpu_seconds(host) - daemon, count_cpu_seconds(host) - total
+    return tps, cpu_seconds(host.daemon.pid) - daemon, count_cpu_seconds(host) - total
 
 
 def measure_plain(database, directory, moment):
