@@ -10,7 +10,6 @@ import os
 import sys
 
 from node.install.report import explain, fail
-lazy from node.process.libraries import defer_unused_parts
 
 # A request leaves hundreds of objects and hardly a cycle of them, so looking for cycles after every
 # 700 new objects, Python's default, takes 8 % of the time of a busy manager.
@@ -63,7 +62,6 @@ def _run_daemon() -> None:
     gc.set_threshold(*_GC_THRESHOLDS)
     # structlog loads rich, where that is installed, for errors in colour: 3 MiB for nothing.
     sys.modules["rich"] = None  # type: ignore[assignment]
-    defer_unused_parts()
     from node.process.memory import use_one_arena  # noqa: PLC0415 -- it needs ctypes, which may be missing
 
     use_one_arena()

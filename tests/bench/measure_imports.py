@@ -27,9 +27,6 @@ import os, sys
 sys.modules["rich"] = None
 os.environ["SSL_CERT_FILE"] = os.devnull
 for group in sys.argv[1:]:
-    if "asyncio" in group:
-        from node.process.libraries import defer_unused_parts
-        defer_unused_parts()
     if "aiohttp" in group:
         import mimetypes
         mimetypes.knownfiles.clear()
