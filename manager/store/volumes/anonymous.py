@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from manager.store.tables import View
 from proto.objects import Mount, ReplicatedVolume, ServiceSpec
+from proto.objects.replication import is_replicated_driver
 from proto.parsing.names import NAMESPACE_LABEL, clean_target
 from proto.services.choices import BACKUP_LABEL, KEEP_VOLUMES, VOLUME_STAY, VOLUME_WRITERS
 from proto.volumes.anonymous import (
@@ -44,11 +45,24 @@ def name_mount(view: View, spec: ServiceSpec, mount: Mount, origin: str) -> Moun
     # Only a name without a template leads the services that share it to one node.
     slot = "1" if spec.task.container.labels.get(KEEP_VOLUMES) == SHARED else "{{.Task.Slot}}"
     labels = {**_list_defaults(spec), **mount.volume_labels, ORIGIN_LABEL: origin}
-    if origin != DECLARED and names_replicated_driver(spec.task):
+    if origin != DECLARED and names_replicated_driver(spec.task) and not _hides_data(spec, path):
         labels[VOLUME_STAY.label] = "false"  # An image must not prevent a failover.
     prefix = f"{spec.name}_{words}-{digest}-"
     source = _find_converted(view, prefix) or prefix + slot
     return replace(mount, source=source, volume_labels=labels)
+
+
+def _hides_data(spec: ServiceSpec, path: str) -> bool:
+    """Tell whether a volume at a path gets files that its user expects in a replicated one."""
+    container = spec.task.container
+    chosen = [text.removeprefix("PGDATA=") for text in container.env if text.startswith("PGDATA=")]
+    if chosen and not f"{clean_target(chosen[-1])}/".startswith(f"{path}/"):
+        return False
+    return any(
+        path.startswith(f"{clean_target(mount.target)}/")
+        and is_replicated_driver(mount.volume_driver.name, mount.volume_driver.options)
+        for mount in container.mounts
+    )
 
 
 def _find_converted(view: View, prefix: str) -> str:

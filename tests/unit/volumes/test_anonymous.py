@@ -8,6 +8,8 @@ from manager.control.deployments.drift import history_of
 from manager.dispatcher.assignments import complete_assignments
 from manager.dispatcher.statuses import write_status
 from manager.store.migrations.data import keep_data
+from manager.store.volumes.affinity import is_mount_bound
+from manager.store.volumes.anonymous import name_mount
 from manager.store.volumes.replicated.rows import is_up
 from manager.store.volumes.rows import find_spec
 from manager.store.volumes.slots import list_task_volumes
@@ -16,6 +18,7 @@ from proto.containers.archives import ARCHIVES_LABEL, Archive, format_archives
 from proto.errors import ImageVolumesError, InvalidError
 from proto.ids import container_id_of
 from proto.objects import (
+    Driver,
     GlobalMode,
     Mount,
     NodeState,
@@ -120,6 +123,24 @@ async def test_task_waits_for_its_node_also_after_a_removal(world):
     await world.settle()
     assert "is on node w2" in world.locate("db")[0]
     assert is_up(world.view, world.locate("web")[0])
+
+
+@pytest.mark.parametrize(
+    ("path", "env", "stays"),
+    [
+        ("/var/lib/postgresql/data", (), True),
+        ("/var/lib/postgresql/data", ("PGDATA=/var/lib/postgresql/data/own",), True),
+        ("/var/lib/postgresql/data", ("PGDATA=/var/lib/postgresql/own",), False),
+        ("/var/cache", (), False),
+    ],
+)
+async def test_images_volume_inside_a_replicated_one_prevents_a_failover(world, path, env, stays):
+    """It has the data that the user meant to replicate, so a copy would start empty."""
+    mount = Mount(source="rows", target="/var/lib/postgresql", volume_driver=Driver("replicated"))
+    spec = _kept("1", mount)
+    spec = replace(spec, task=replace(spec.task, container=replace(spec.task.container, env=env)))
+    named = name_mount(world.view, spec, Mount(target=path), "image")
+    assert is_mount_bound(named) is stays
 
 
 async def test_an_images_volume_without_data_holds_no_task_back(world):
