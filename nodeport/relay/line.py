@@ -274,6 +274,8 @@ async def _receive(line: _Line, own: socket.socket) -> None:
                 except OSError:
                     is_open = False
             await line.note_taken(len(data))
+        if reading.done():
+            reading.result()  # If the stream broke, the caller may still tell the socket why.
         with contextlib.suppress(OSError):
             own.shutdown(socket.SHUT_WR)
         await reading

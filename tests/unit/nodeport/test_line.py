@@ -52,6 +52,19 @@ async def test_a_connection_ends_whether_the_other_side_closes_it_or_not(monkeyp
     assert stream.sent[-1].is_closed
 
 
+async def test_client_can_be_told_that_the_stream_broke():
+    """Its socket is still open for the error that names the node."""
+    stream = Stream()
+    client, own = socket.socketpair()
+    own.setblocking(False)
+    with client, own:
+        stream.pieces.put_nowait(None)
+        with pytest.raises(UnavailableError, match="lost the connection"):
+            await line.carry(stream, own)
+        own.sendall(b"503")
+        assert client.recv(100) == b"503"
+
+
 class Counting(Stream):
     """A stream that tells how many bytes of data it was given."""
 
