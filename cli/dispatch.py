@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Callable, Sequence
+from itertools import dropwhile
 
 from cli import helptext
 from cli.errors import CommandError
@@ -44,13 +45,19 @@ def dispatch(words: Sequence[str], basic: Tables, load_all: Callable[[], Tables]
             return
         console.load_tables = load_all
         wants_help = flags.is_on("help") or words[:1] == ["help"]
-        words = words[1:] if words[:1] == ["help"] else words
+        words = list(dropwhile("help".__eq__, words))
         tables = basic if find_command(basic, words)[1].module else load_all()
         path, entry, rest = find_command(tables, words)
+        while not entry.module and rest:
+            flags, rest = _parse_group_flags(path, rest)
+            if rest and rest[0] not in tables[entry.name]:
+                raise CommandError(helptext.describe_unknown(tables, path, entry, rest[0]))
+            wants_help |= flags.is_on("help")
+            path, entry, rest = find_command(tables, [*path, *rest])
         if entry.module:
             _run_command(console, path, entry, ["--help"] if wants_help else rest)
         else:
-            _describe_group(console, tables, path, entry, rest)
+            console.line(helptext.format_group(tables, path, entry, GLOBAL_FLAGS))
 
 
 def _parse_global_flags(words: Sequence[str]) -> tuple[Flags, list[str]]:
@@ -62,16 +69,11 @@ def _parse_global_flags(words: Sequence[str]) -> tuple[Flags, list[str]]:
         raise FlagError(f"{error.message}\n\n{helptext.point_to_help(())}") from error
 
 
-def _describe_group(
-    console: Console, tables: Tables, path: list[str], group: Entry, rest: list[str]
-) -> None:
+def _parse_group_flags(path: list[str], words: list[str]) -> tuple[Flags, list[str]]:
     try:
-        _, rest = parse(rest, (HELP_FLAG,), interspersed=False)
+        return parse(words, (HELP_FLAG,), interspersed=False)
     except FlagError as error:
         raise FlagError(f"{error.message}\n\n{helptext.point_to_help(path)}") from error
-    if rest:
-        raise CommandError(helptext.describe_unknown(tables, path, group, rest[0]))
-    console.line(helptext.format_group(tables, path, group, GLOBAL_FLAGS))
 
 
 def _run_command(console: Console, path: list[str], entry: Entry, words: list[str]) -> None:

@@ -702,6 +702,9 @@ def _discard_output() -> None:
 
 def main() -> None:
     """Run as the program `swarm`."""
+    for name, mode in (("stdin", "r"), ("stdout", "w"), ("stderr", "w")):
+        if getattr(sys, name) is None:  # It is closed, and a connection must not get its number.
+            setattr(sys, name, open(os.devnull, mode))  # noqa: PTH123, SIM115 -- until the exit
     for stream in (sys.stdout, sys.stderr):
         if hasattr(stream, "reconfigure"):
             # A character that the terminal cannot show is replaced, so that it causes no error.

@@ -70,7 +70,7 @@ def connection_with(endpoint: DaemonAddress) -> Connection:
     """
     host = endpoint.host
     scheme, _, address = host.partition("://")
-    if not address:
+    if "://" not in host:
         scheme, address = "unix" if host.startswith("/") else "tcp", host
     if scheme == "unix":
         return Connection(partial(_connect_unix, address), "docker")

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import base64
+import contextlib
 import io
 import json
 import os
@@ -59,7 +60,9 @@ class _ContainerFiles:
             except DaemonError as error:
                 if error.is_not_found:
                     return path, None
-                raise
+                # The response to HEAD has no message, and a GET fails for the same reason.
+                with contextlib.closing(self._engine.follow(self._path, {"path": path})):
+                    raise
             found = json.loads(base64.b64decode(text))
             if not (follows and found["mode"] & _LINK):
                 return path, found

@@ -15,13 +15,15 @@ from cli.commands.project.locating import FILE, NAME
 from cli.commands.project.targets import INDEX, find_container
 from cli.connection.http import CHUNK_BYTES
 from cli.connection.transport import DuplexStream, Engine, quoted
-from cli.errors import CommandError
+from cli.errors import CommandError, UnreachableError
 from cli.output import terminal
 from cli.output.logstream import FrameReader
 from cli.parsing import values
 from cli.parsing.flags import Flag, Flags
 from cli.program import Console, Spec
 from proto.errors import SwarmError
+
+_LOST = "lost the connection to the command; it may still be running"
 
 
 def _execute(console: Console, flags: Flags, arguments: list[str]) -> None:
@@ -70,7 +72,11 @@ def _execute(console: Console, flags: Flags, arguments: list[str]) -> None:
             _copy(stream)
         else:
             _split(stream)
-    _finish(console.engine.get(f"{path}/json"), has_terminal=has_terminal)
+    try:
+        ended = console.engine.get(f"{path}/json")
+    except UnreachableError as error:
+        raise CommandError(f"{_LOST}\n{error.message}") from error
+    _finish(ended, has_terminal=has_terminal)
 
 
 def choose_streams(console: Console, flags: Flags) -> tuple[bool, bool]:
@@ -120,7 +126,7 @@ def _finish(ended: Any, *, has_terminal: bool) -> None:
     if ended["Running"]:
         if has_terminal:
             return  # The user has pressed the keys to leave it.
-        raise CommandError("lost the connection to the command; it may still be running")
+        raise CommandError(_LOST)
     if ended["ExitCode"]:
         raise CommandError("", ended["ExitCode"])
 

@@ -16,6 +16,7 @@ from pathlib import Path
 import pytest
 
 from cli import main
+from cli.commands.project.copy import _ContainerFiles
 from cli.connection.endpoint import DaemonAddress
 from cli.connection.transport import Engine, decoded, filters, quoted
 from cli.errors import CommandError, DaemonError
@@ -152,6 +153,14 @@ def test_a_stream_can_take_the_shared_connection(serve):
     assert b"".join(engine.stream("GET", "/logs", {}, reuse=True)) == b"lines"
     assert engine.post("/b") == [2]
     engine.close()
+
+
+def test_cp_says_why_it_is_refused(serve):
+    """The response to its HEAD request has no message."""
+    denied = b'{"message":"lacks container.copy"}'
+    host = serve(replying(b"", status="403 Forbidden"), replying(denied, status="403 Forbidden"))
+    with pytest.raises(DaemonError, match=r"lacks container\.copy"):
+        _ContainerFiles(Console.at(host), "c").status("/a", follows=False)
 
 
 def test_a_write_is_not_repeated(serve: Callable[..., str]) -> None:
