@@ -68,6 +68,7 @@ def main():
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--seed", type=int, default=random.randrange(10**9))
     parser.add_argument("--only", type=lambda text: text.split(","), help="names of sections")
+    parser.add_argument("--scale", type=int, default=1, help="a factor for both clusters")
     parser.add_argument("--top", type=int, default=20, help="the length of each table")
     parser.add_argument("--out", type=Path, help="a JSON file for the costs of all rows")
     options = parser.parse_args()
@@ -77,7 +78,7 @@ def main():
     steps = [step for step in script.steps if step.section in (options.only or sections)]
     print(f"--seed {options.seed}", flush=True)
     failures, costs = find_gaps(script), []
-    for scale in (1, FACTOR):
+    for scale in (options.scale, options.scale * FACTOR):
         with run_site(options.seed, scale) as runner:
             found, failed = run_steps(runner, steps)
         costs.append(found)

@@ -13,15 +13,15 @@ from tests.support import scansamples
 from tests.support.projectcluster import write_file
 
 COUNTS = {
-    "stacks": 8,
-    "project services": 3,
+    "stacks": 5,
+    "project services": 2,
     "revisions": 3,
     "users": 30,
-    "volumes": 20,
-    "containers": 3,
-    "images": 15,
+    "volumes": 10,
+    "containers": 2,
+    "images": 10,
     "variables": 20,
-    "files": 500,
+    "files": 200,
     "log lines": 5000,
     "commits": 5,
     "templates": 30,
@@ -40,7 +40,7 @@ class Inputs:
     def __init__(self, site, top, git, rng, scale):
         self.site, self.top, self.git, self.rng = site, top, git, rng
         self.counts = {name: count * scale for name, count in COUNTS.items()}
-        self.variables = {"n": str(3 * scale), "new": self.draw_name(), "registry": site.host()}
+        self.variables = {"n": str(2 * scale), "new": self.draw_name(), "registry": site.host()}
         self.variables["lines"] = str(self.counts["log lines"])
 
     def draw_name(self):
