@@ -32,8 +32,10 @@ async def relay(reader, writer, seconds, not_before=0.0):
 
 async def serve(address, port, target_port, seconds):
     """Relay each connection, until the process is killed."""
+    tasks = []
 
     async def connect(reader, writer):
+        tasks.append(asyncio.current_task())  # Nothing else keeps one whose input has ended.
         established = asyncio.get_running_loop().time() + seconds
         far_reader, far_writer = await asyncio.open_connection(address, target_port)
         with contextlib.closing(writer), contextlib.closing(far_writer):
