@@ -123,6 +123,8 @@ def test_ps_logs_exec_and_the_life_of_services(cluster, tmp_path):
     assert (name, "add -p shop" in warning) == ("namesake", True)
     assert "namesake" not in shop("exec", "-p", "shop", "web", "hostname")
     (shop.path / "compose.yaml").write_text("services: [")
+    assert shop.ps() == running  # A file without a name is not parsed.
+    (shop.path / "compose.yaml").write_text("name: [")
     assert shop.sh("web", "hostname") == "namesake\n"
     shop("service", "rm", "web")
     shop("down", "-p", "shop", "--yes")
