@@ -344,7 +344,9 @@ class Engine:
             if may_repeat and isinstance(error, BrokenPipeError | ConnectionResetError):
                 self.close()
             else:
-                self._fail_waiting(self._unreachable(error))
+                failure = self._unreachable(error)
+                failure.__cause__ = error  # A sign-in tells an untrusted CA by it.
+                self._fail_waiting(failure)
             return
         except BaseException:
             self._fail_waiting(CommandError("the request was interrupted"))

@@ -141,8 +141,9 @@ def test_a_lost_connection_fails_all_reads_that_wait(serve):
     with pytest.raises(CommandError, match="lost the connection"):
         first()
     assert engine.get("/c") == [3]
-    with pytest.raises(CommandError, match="lost the connection"):
+    with pytest.raises(CommandError, match="lost the connection") as raised:
         second()
+    assert isinstance(raised.value.__cause__, ConnectionResetError)
     engine.close()
 
 
