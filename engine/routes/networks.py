@@ -154,7 +154,7 @@ def _in_use(request: web.Request) -> set[str]:
     try:
         networks = backend.control().networks
     except UnavailableError:
-        here = {one.id for one in backend.node_networks.here()}
+        here = {row.id for row in backend.node_networks.here()}
         return own | here.intersection(backend.node_networks.map_places())
     return own | ({one.id for one in networks.all()} - {one.id for one in networks.unused()})
 

@@ -170,8 +170,8 @@ class _Awaited:
         }
 
     def note(self, network_id: NetworkID, found: Iterable[ReceivedProbe]) -> None:
-        right = (one.probe for one in found if one.is_right)
-        self._probes.difference_update((network_id, one.sender, one.kind) for one in right)
+        right = (row.probe for row in found if row.is_right)
+        self._probes.difference_update((network_id, row.sender, row.kind) for row in right)
 
     def is_over(self, heard: Heard) -> bool:
         return not (self._is_search or self._probes) and heard.answered.issuperset(self._nodes)
