@@ -146,7 +146,8 @@ def _find_license(metadata: PackageMetadata) -> str:
         if _LICENSE_NAME.fullmatch(name := metadata.get(field, "").strip()):
             return name
     classifiers = metadata.get_all("Classifier", [])
-    return ", ".join(c.rpartition(" :: ")[2] for c in classifiers if c.startswith("License ::"))
+    names = [c.rpartition(" :: ")[2] for c in classifiers if c.startswith("License ::")]
+    return ", ".join(names or (f"see its {name}" for name in metadata.get_all("License-File", [])))
 
 
 def _list_wheels(packages: Path) -> Iterator[_Part]:
