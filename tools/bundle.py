@@ -141,7 +141,8 @@ def _link_system_data(prefix: Path, packages: Path) -> None:
         (packages / name).symlink_to(_SYSTEM_ROOTS)
 
 
-def _find_license(metadata: PackageMetadata) -> str:
+def find_license(metadata: PackageMetadata) -> str:
+    """Return the name of a wheel's licence, or else that of its file; empty if it has neither."""
     for field in ("License-Expression", "License"):
         if _LICENSE_NAME.fullmatch(name := metadata.get(field, "").strip()):
             return name
@@ -153,7 +154,7 @@ def _find_license(metadata: PackageMetadata) -> str:
 def _list_wheels(packages: Path) -> Iterator[_Part]:
     for wheel in sorted(distributions(path=[str(packages)]), key=lambda d: d.name.lower()):
         if wheel.name != "swarm-orchestrator":
-            yield _describe_part(wheel.name, wheel.version, _find_license(wheel.metadata), "PyPI")
+            yield _describe_part(wheel.name, wheel.version, find_license(wheel.metadata), "PyPI")
 
 
 def _list_ui_libraries(packages: Path) -> Iterator[_Part]:
