@@ -10,7 +10,6 @@ import msgspec
 
 from cli.commands.stacks.files import LoadedStack
 from cli.commands.stacks.objects import stack_path
-from cli.commands.stacks.plan import report_plan
 from cli.commands.stacks.preflight import check_before_build
 from cli.commands.stacks.request import (
     CHANGED,
@@ -20,6 +19,7 @@ from cli.commands.stacks.request import (
 )
 from cli.consent import accept_harms
 from cli.files.contentfile import read_content
+from cli.formats.stack import applied_lines
 from cli.parsing.flags import Flags
 from cli.program import Console
 from node.git.images import build_changed, find_missing_inputs
@@ -89,6 +89,7 @@ def deploy_commit(
             warn(unresolved_warning(name, unresolved[name], service["Image"]))
     for warning in plan.pop("Warnings", None) or ():
         (console.line if is_about_build(warning, digests.values()) else warn)(warning)
-    report_plan(console, Flags(detach=True), job.stack, plan)
+    for line in applied_lines(job.stack, plan, has_unchanged=False):
+        console.line(line)
     console.line(f"Deployed as revision {plan['Revision']}")
     return None

@@ -214,3 +214,17 @@ def test_an_administrator_reads_the_variables_of_a_named_collection(cluster):
     compose = {"Compose": "services: {web: {image: 'web:1', hostname: '${TITLE:?}'}}"}
     url = "/stacks/v1/later/convert?collection=/Shared/later"
     assert cluster.api("m1", "POST", url, compose)["Problems"] == []
+
+
+def test_log_names_only_the_services_that_change(cluster):
+    """An "Updating" beside a database would alarm its owner at each commit."""
+    idle = "{build: ., deploy: {replicas: 0}, environment: {N: '%d'}}"
+    compose = f"services: {{db: {idle % 0}, web: {idle}}}"
+    repository = cluster.create_repository("pair")
+    repository.commit(
+        {"compose.yml": compose % 1, "Dockerfile": "FROM scratch\nADD rootfs.tar /\n"}
+    )
+    cluster.stack("follow", "pair", "--git", repository.url, "--interval", "1h")
+    repository.commit({"compose.yml": compose % 2})
+    log = cluster.stack("redeploy", "pair")
+    assert ("Updating service pair_web" in log, "service pair_db (" in log) == (True, False), log
