@@ -222,8 +222,9 @@ def _backup_key(console: Console, _flags: Flags, arguments: list[str]) -> None:
     for name, pem in zip(names, backupfile.new_key_pair(), strict=True):
         _write(name, pem)
     console.line(
-        f"Copy {names[1]} to the managers: swarm backup --recipient {names[1]} FILE\n"
+        f"Wrote the private key {names[0]} and the public key {names[1]}.\n"
         f"For daily backups with volumes: swarm backup-target set TARGET --recipient {names[1]}\n"
+        f"For a file without volumes: swarm backup --recipient {names[1]} FILE\n"
         f"Keep {names[0]} outside the cluster: swarm restore --identity {names[0]} FILE"
     )
 
