@@ -112,7 +112,7 @@ REQUIRED = (
     # CI itself checks the Markdown files of every commit, and their tests need no other Python.
     Suite(
         "package-ci",
-        25,
+        52,
         (_PACKAGE_CI,),
         _paths("* !tests/long/vm"),
         programs=CONDA,
