@@ -37,7 +37,7 @@ ANSWER_SECONDS_MAX = 8.0
 """How long a node may take for one test, which itself lasts up to two seconds."""
 
 HANDSHAKE_SECONDS = 5.0
-"""The pause before a test is repeated in which an encrypted network has lost packets.
+"""The pause before a test is repeated in which a network has lost packets.
 
 A test makes both ends of an idle tunnel begin a handshake at the same moment. If these cross,
 neither succeeds, and WireGuard tries again after this time. That must not look like a firewall.
@@ -98,14 +98,13 @@ class NetworkDoctor:
                 one.id: one for ids in members.values() for one in map(view.nodes.get, ids) if one
             }
             reports = await self._test(nodes.values(), members)
-            encrypted = {network.id for network in networks if network.spec.is_encrypted}
             for _ in range(REPEATS_MAX):
-                if not (suspects := _faulty_ways(reports, encrypted)):
+                if not (suspects := _faulty_ways(reports)):
                     break
                 await asyncio.sleep(HANDSHAKE_SECONDS)
                 later = await self._test(nodes.values(), members)
                 reports = lasting_faults(reports, later)
-                if _faulty_ways(later, encrypted) == suspects:
+                if _faulty_ways(later) == suspects:
                     break
             tested = _tested(view, networks, reports)
             found = await self._sizes(nodes, members, tested)
@@ -186,15 +185,23 @@ class NetworkDoctor:
         return [NetworkReport(network_id=one, problem=problem) for one in examination.network_ids]
 
 
-def _faulty_ways(
-    reports: _Reports, network_ids: set[NetworkID]
-) -> set[tuple[NetworkID, Direction]]:
+def _list_tested(reports: _Reports) -> dict[tuple[NodeID, NetworkID], NetworkReport]:
     return {
-        (report.network_id, Direction(fault.node_id, receiver))
-        for receiver, of_node in reports.items()
+        (node_id, report.network_id): report
+        for node_id, of_node in reports.items()
         for report in of_node
-        if report.network_id in network_ids
+        if report.mtu and not report.problem
+    }
+
+
+def _faulty_ways(reports: _Reports) -> set[tuple[NetworkID, Direction]]:
+    """Return the ways that have lost packets, though both of their nodes took part."""
+    tested = _list_tested(reports)
+    return {
+        (network_id, Direction(fault.node_id, receiver))
+        for (receiver, network_id), report in tested.items()
         for fault in report.faults
+        if (fault.node_id, network_id) in tested
     }
 
 
@@ -204,10 +211,8 @@ def lasting_faults(earlier: _Reports, later: _Reports) -> dict[NodeID, Sequence[
     Such a way is open. Its probes came too late, or a busy node was not listening yet.
     """
     missed = {
-        (receiver, report.network_id): {fault.node_id for fault in report.faults}
-        for receiver, of_node in earlier.items()
-        for report in of_node
-        if report.mtu and not report.problem
+        key: {fault.node_id for fault in report.faults}
+        for key, report in _list_tested(earlier).items()
     }
 
     def lasting(receiver: NodeID, report: NetworkReport) -> NetworkReport:
