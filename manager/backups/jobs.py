@@ -78,7 +78,9 @@ def queue_job(tx: Transaction, row: BackupSet, job: BackupJob) -> BackupJob:
         return known
     if len(tx.table(BackupJob)) >= OPEN_MAX:
         raise ResourceExhaustedError(f"there are {OPEN_MAX} backup jobs: try again later")
-    return tx.create(replace(job, set_id=row.id, title=row.title, collection=row.collection))
+    fills_another = job.kind == RESTORE and job.name not in {"", row.name}
+    title = f"{job.name} from {row.title}" if fills_another else row.title
+    return tx.create(replace(job, set_id=row.id, title=title, collection=row.collection))
 
 
 def find_due(view: View, now: float, rng: random.Random) -> Iterator[tuple[BackupSet, BackupJob]]:

@@ -294,7 +294,8 @@ class BackupJob(Stored, frozen=True):
     """An operation on a set. A new leader runs those again that have not ended.
 
     Attributes:
-        title, collection: those of its set, which may be gone.
+        title, collection: those of its set, which may be gone. The title begins with the volume
+            that a restore fills, if that is another one.
         is_manual: whether a user has asked for it.
         allowed: the subtrees of collections in which that user may do it.
         entry_id: the backup to restore or remove, or the one that was made.

@@ -153,6 +153,7 @@ def test_backup_exists_only_for_users_with_host_access(story):
         with pytest.raises(InvalidError, match="into a new volume"):
             restore(story, trusted, name="/srv/db", **choice)
     job = restore(story, trusted, name="/srv/db", to="copy")
+    assert job.title == "copy from bind mount /srv/db on w1"
     assert [requests.may_know_job(story.view, who, job) for who in (member, trusted)] == [0, 1]
 
 
