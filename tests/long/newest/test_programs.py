@@ -48,9 +48,9 @@ def test_the_daemon_finds_each_program_and_the_seccomp_profile_in_testing(worker
 
 
 @pytest.mark.usefixtures("worker")
-@pytest.mark.parametrize("library", ["libnftables", "libc", "libssl", "libsqlite3"])
+@pytest.mark.parametrize("library", ["libnftables", "libc"])
 def test_the_daemon_has_loaded_the_library_of_testing(proxy_lab, library):  # noqa: F811
-    """The kernel shows each mapped file. A manager loads the most."""
+    """The kernel shows each mapped file. OpenSSL and SQLite come with Python, not the host."""
     mapped = Path(f"/proc/{proxy_lab.host('m1').daemon.pid}/map_files").iterdir()
     file = next(file for file in mapped if file.readlink().name.startswith(f"{library}.so"))
     assert is_from_testing(file, file.readlink())
