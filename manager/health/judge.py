@@ -201,11 +201,21 @@ def select_failing_routes(view: View, failed_at: Mapping[str, float]) -> dict[st
     found = {}
     for route, moment in failed_at.items():
         services = list(view.services.find("route", route))
-        tasks = (task for row in services for task in _list_up(view, row))
-        began = min((task.status.running_at for task in tasks), default=0.0)
-        if services and moment >= began + _REPORT_SECONDS:
+        times = filter(None, (_find_takeover(view, row) for row in services))
+        if services and moment >= min(times, default=0.0) + _REPORT_SECONDS:
             found[route] = moment
     return found
+
+
+def _find_takeover(view: View, service: Service) -> float:
+    """Return since when only the versions that run now have answered; 0 if no task runs."""
+    if not (up := _list_up(view, service)):
+        return 0.0
+    versions = {task.spec_version for task in up}
+    tasks = view.tasks.find("service_id", service.id)
+    others = (t for t in tasks if t.spec_version not in versions and t.status.running_at)
+    began = min(task.status.running_at for task in up)
+    return max((began, *(task.status.timestamp for task in others)))
 
 
 def find_cut_off(view: View, service: Service) -> Task | None:
