@@ -189,8 +189,9 @@ def updated(
         update_status=status if keeps_status and is_same_auth else None,
     )
     state = status.state if status is not None else None
+    is_undecided = has_new_contents or (status is not None and status.is_first_batch)
     if service.previous_spec and (
-        state is UpdateState.PAUSED or (has_new_contents and state is UpdateState.UPDATING)
+        state is UpdateState.PAUSED or (is_undecided and state is UpdateState.UPDATING)
     ):
         # The present version has failed, or may still fail, so a rollback must lead to the one
         # before it.

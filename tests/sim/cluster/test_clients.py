@@ -52,6 +52,17 @@ def test_version_that_never_answers_is_rolled_back(cluster):
     assert _list_tasks(cluster) == before
 
 
+def test_rollback_skips_a_version_that_was_replaced_as_a_canary(cluster):
+    """Two bad versions in a row: the first one used to become the way back from the second."""
+    before, _requests = _list_tasks(cluster), _visit(cluster, 60)
+    cluster.require("n1", f"{_UPDATE} --env-add MUTE=1 route-site")
+    cluster.wait(20)
+    cluster.require("n1", f"{_UPDATE} --image crash:1 route-site")
+    cluster.wait(40)
+    assert _read_update(cluster)["State"] == "rollback_completed"
+    assert _list_tasks(cluster) == before
+
+
 def test_version_that_never_answers_loses_its_share(cluster):
     """The leader still fails it."""
     requests = _visit(cluster, 150)
