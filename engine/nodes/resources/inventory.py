@@ -36,6 +36,7 @@ async def refresh_for_specs(
     view = backend_of(request).control().view()
     specs = list(specs)
     names = {name for spec in specs for name in _list_new_names(view, spec)}
+    names.update(name for spec in specs for name in _list_left_empty(view, spec))
     nodes = set[NodeID]()
     for service in changed:
         nodes |= _list_anonymous_nodes(view, service)
@@ -43,6 +44,14 @@ async def refresh_for_specs(
         bound = rows.list_bindings(view, service) if _may_leave_volumes(service, specs) else ()
         names.update(row.name for row, _ in bound if row.content is not VolumeContent.DATA)
     await refresh_names(request, names, nodes)
+
+
+def _list_left_empty(view: View, spec: ServiceSpec) -> set[str]:
+    """Return the volumes of a new service's predecessors that may have data without a report."""
+    if view.services.count("name", spec.name):
+        return set()
+    left = view.table(LocalVolume).find("service", spec.name)
+    return {row.name for row in left if row.content is not VolumeContent.DATA}
 
 
 def _may_leave_volumes(service: Service, specs: Iterable[ServiceSpec]) -> bool:

@@ -13,9 +13,8 @@ from proto.objects import Service, ServiceSpec
 async def refresh_volumes(
     request: web.Request, specs: Sequence[ServiceSpec], changed: Sequence[Service] = ()
 ) -> None:
-    """Update the cluster's table, if some new specs or the services that change have volumes."""
-    mounts = (mount for spec in specs for mount in spec.task.container.mounts)
-    if not changed and not any(mount.type == "volume" for mount in mounts):
+    """Update the cluster's table, if the services that change have volumes, or have had some."""
+    if not changed and not any(spec.task.container.mounts for spec in specs):
         return
     from manager.store.volumes.locations import has_volumes  # noqa: PLC0415 -- only on a manager
 
