@@ -11,6 +11,7 @@ from proto.objects import (
     NodeAvailability,
     NodeRole,
     NodeState,
+    Service,
     Task,
     file_version_id,
     spec_version_id,
@@ -46,10 +47,13 @@ class Stability:
 
     def __init__(self, cluster):
         self._cluster, self._began = cluster, cluster.loop.time()
-        self._node_changed_at = -math.inf
+        self._node_changed_at, self._former_templates = -math.inf, {}
         cluster.on_change.append(self._see_change)
 
     def _see_change(self, old, new):
+        # The previous spec does not tell, since it skips a version that has not passed.
+        if isinstance(old, Service) and new and old.spec.task != new.spec.task:
+            self._former_templates[old.id] = old.spec.task
         if isinstance(old, Node) and new and (old.spec, old.role) != (new.spec, new.role):
             self._node_changed_at = self._cluster.loop.time()
         if isinstance(old, Node) and new and old.status.state is not NodeState.DOWN:
@@ -99,7 +103,7 @@ class Stability:
         if task.spec_version == service.spec_version or _has_swapped_files(task, spec):
             return False
         # After a real change in between, the tasks get the grants of the last author.
-        is_direct = service.previous_spec and service.previous_spec.task == spec.task
+        is_direct = self._former_templates.get(service.id) == spec.task
         is_same = is_direct or spec.task.ownership == service.spec.task.ownership
         is_same = is_same and _describe_tasks(view, spec) == _describe_tasks(view, service.spec)
         # A later version may have gone back to this one, after its successor was started.
