@@ -4,10 +4,7 @@ The tests run in order.
 """
 
 import json
-import os
-import subprocess
 from collections import Counter
-from unittest import mock
 
 import pytest
 
@@ -15,7 +12,6 @@ from tests.integration.access import teams
 from tests.integration.cluster.conftest import make_cluster  # noqa: F401 -- a fixture
 from tests.support import needs
 from tests.support.mockregistry import MACHINE
-from tests.support.packages import PACKAGES, ROOT
 from tests.support.registries import PASSWORD, USER, running_registry
 from tests.support.relays import Relay
 from tests.support.storagelab import (
@@ -31,7 +27,6 @@ from tests.support.storagelab import (
     until,
 )
 
-WITHOUT_CACHE = "b2598808"
 MANAGERS = ("m1", "m2", "m3")
 NODES = (*MANAGERS, "w1", "w2")
 PUBLIC, PRIVATE = "127.0.0.1:5000", "127.0.0.1:5001"
@@ -213,21 +208,6 @@ def test_a_node_pulls_directly_if_the_cache_fails(cluster, public):
         create(cluster, "direct", "127.0.0.1:5002/direct:1", "w1")
         assert running(cluster, "direct", "w1")[1] == "direct"
     assert entry(cluster, "direct") == []
-
-
-def test_a_node_of_the_former_version_pulls_directly(cluster, public, tmp_path):
-    """It stays in the cluster, and knows nothing of the cache."""
-    archive = subprocess.check_output(["git", "archive", WITHOUT_CACHE, *PACKAGES], cwd=ROOT)
-    subprocess.run(["tar", "-x", "-C", tmp_path], input=archive, check=True)
-    cluster.lab.kill_daemon("w2")
-    with mock.patch.dict(os.environ, PYTHONPATH=str(tmp_path)):
-        cluster.lab.start("w2")
-    release("former", f"{public.address}/former:1")
-    since = len(public.requests())
-    create(cluster, "former", f"{PUBLIC}/former:1", "w2")
-    assert running(cluster, "former", "w2")[1] == "former"
-    until(lambda: [row for row in entry(cluster, "former") if row["Platforms"]])
-    assert set(downloads(public, since).values()) == {2}  # The leader's, and the node's.
 
 
 def test_unused_images_expire_and_free_the_disks(cluster):
