@@ -19,10 +19,11 @@ make_copy() {
     replace_link "${copy##*/}" "$copies/current"
 }
 
-# Makes the path $2 a link to $1, atomically.
+# Makes the path $2 a link to $1, atomically. The Rust `mv` cannot replace a link to a directory.
 replace_link() {
-    ln -sfn "$1" "$2.new"
-    mv -T "$2.new" "$2"
+    rm -f "$2.new"
+    ln -s "$1" "$2.new"
+    perl -e 'rename $ARGV[0], $ARGV[1] or die "$ARGV[1]: $!\n"' "$2.new" "$2"
 }
 
 # Prints the IDs of the daemons that run from the tree $1. Those of other root directories do not count.
