@@ -141,7 +141,8 @@ OTHERS = (
         tuple(f"{_PYTHON} -m tests.sim.cluster.search_{what}" for what in ("crashes", "fields")),
         uses_pytest=False,
     ),
-    Suite("mutants", 20, ("make mutants",), uses_pytest=False),
+    # The tests that find a mutant fail, and must not be counted.
+    Suite("mutants", 20, ("env -u SWARM_TEST_OUTCOMES make mutants",), uses_pytest=False),
     # Availability and data under faults.
     Suite(
         "application",
@@ -228,9 +229,9 @@ OTHERS = (
         "rust-coreutils",
         25,
         (
+            f"{_PYTEST} tests/long/coreutils/test_machines.py",
             f"folder=$(tools/rust-coreutils); PATH=$folder:$PATH {_PYTEST} "
             + " ".join(_WITH_COREUTILS),
-            f"{_PYTEST} tests/long/coreutils/test_machines.py",
         ),
         programs=CONDA,
     ),
