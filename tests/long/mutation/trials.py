@@ -182,6 +182,8 @@ class Trials:
                 order = self._order(path, mutant)
                 process = _fork(self._try, sender, path, mutant, order)
                 running[receiver] = path, mutant, process
+            if not running:
+                break  # The last ones were all known, and `wait` would never return.
             for receiver in wait(list(running)):
                 path, mutant, process = running.pop(receiver)
                 try:
