@@ -197,7 +197,8 @@ def test_damaged_and_lost_objects_are_replaced(cluster, relay, s3, tmp_path):
     until(lambda: copies(cluster, "lost:1") == "0/3 missing")
     assert "missing in the bucket" in cluster.swarm("m1", "doctor", check=False).stdout
     publish(cluster, "m2", "lost:1", tmp_path)
-    assert (copies(cluster, "lost:1"), len(keys(s3, top))) == ("bucket", 1)
+    # If the managers have fetched it from m2 first, the leader uploads it a moment later.
+    until(lambda: (copies(cluster, "lost:1"), len(keys(s3, top))) == ("bucket", 1))
 
 
 def test_a_move_back_survives_its_leader(cluster, relay, s3):
