@@ -15,6 +15,7 @@ from tests.long.failovers.database import Control, Database
 from tests.long.vm.cluster import HOSTS
 
 CUTS = int(os.environ.get("SWARM_POWER_CUTS", "10"))
+HEARTBEAT_SECONDS = 5
 KINDS = ("postgres", "mariadb")
 MAX_LOSS_SECONDS = 120
 OPTIONS = ("size=1G", "interval=5s", f"max-loss={MAX_LOSS_SECONDS}s")
@@ -23,8 +24,12 @@ WRITING_SECONDS = 12
 
 @pytest.fixture
 def control(installed):
-    """The cluster's manager."""
-    return Control(Lab(installed.name))
+    """The cluster's manager. An emulated node that starts a database misses default heartbeats."""
+    manager = Control(Lab(installed.name))
+    former = manager.get("/swarm")["Spec"]["Dispatcher"]["HeartbeatPeriod"]
+    manager.swarm("update", f"--dispatcher-heartbeat={HEARTBEAT_SECONDS}s")
+    yield manager
+    manager.swarm("update", f"--dispatcher-heartbeat={former}ns")
 
 
 @pytest.fixture
