@@ -2,7 +2,7 @@
 
 The library's context is made once and kept: a rule change then costs a fraction of a millisecond,
 against 12-16 ms for a process. The context belongs to the network namespace of the thread that
-makes it, and takes one command at a time.
+makes it. The whole process runs one command at a time.
 
 The name of every chain, set and map of ours begins with `sw_`. Names cannot be quoted, and new
 versions of nftables make keywords of ordinary words.
@@ -37,6 +37,9 @@ _CLOSING_SECONDS = 0.05
 _TRIM_SECONDS = 0.25
 _CLOCK = SystemClock()
 _LOW = LowDescriptors()
+_RUNNING = threading.Lock()
+"""Held during each command. Version 1.0.6 calls strtok and getprotobyname, whose buffers all
+threads share: two commands at once can get each other's protocols, or abort the process."""
 
 
 class NftError(RuntimeFailedError):
@@ -126,7 +129,8 @@ class Nft:
         with self._lock:
             assert self._context, "the nft context is closed"
             self._library.nft_ctx_output_set_flags(self._context, flags)
-            result = self._library.nft_run_cmd_from_buffer(self._context, text.encode())
+            with _RUNNING:
+                result = self._library.nft_run_cmd_from_buffer(self._context, text.encode())
             # Reading a buffer empties it: read both, so that nothing shows up in a later answer.
             output = self._library.nft_ctx_get_output_buffer(self._context)
             error = self._library.nft_ctx_get_error_buffer(self._context)
