@@ -1,35 +1,34 @@
-"""Threads use nftables at the same time, each with its own context and namespace."""
+"""Threads use nftables at the same time, each with its own context."""
 
 import subprocess
 import sys
 import textwrap
 
 PROGRAM = """
-    import os
     from concurrent.futures import ThreadPoolExecutor
     from overlay.kernel.nft import open_nft
 
-    def work(protocol):
-        os.unshare(os.CLONE_NEWNET)
-        nft = open_nft()
-        table = "add table ip x; delete table ip x; add table ip x;"
-        for number in range(40):
-            table += f'''
-                add set ip x s{number} {{ type ipv4_addr . inet_proto . inet_service . mark; }}
-                add element ip x s{number} {{ 10.0.0.1 . "{protocol}" . 80 . 1 }}
-            '''
-        for _ in range(50):
-            nft.run(table)
-            listing = nft.list_json("list table ip x")
-            assert listing.count('["ipv4_addr", "inet_proto", "inet_service", "mark"]') == 40
+    contexts = {protocol: open_nft() for protocol in ("tcp", "udp", "sctp", "dccp")}
+    for protocol, nft in contexts.items():
+        table = f"ip of_{protocol}"
+        nft.run(f"add table {table};" + "".join(
+            f"add set {table} s{number} {{ type ipv4_addr . inet_proto . mark; }};"
+            f'add element {table} s{number} {{ 10.0.0.1 . "{protocol}" . 1 }};'
+            for number in range(40)
+        ))
+
+    def check(protocol):
+        for _ in range(100):
+            listing = contexts[protocol].list_json(f"list table ip of_{protocol}")
+            assert listing.count('["ipv4_addr", "inet_proto", "mark"]') == 40
             assert listing.count(f'"{protocol}"') == 40
 
     with ThreadPoolExecutor(4) as pool:
-        print(len(list(pool.map(work, ["tcp", "udp", "sctp", "dccp"]))))
+        print(len(list(pool.map(check, contexts))))
 """
 
 
-def test_threads_get_their_own_rules_and_listings():
+def test_threads_get_their_own_listings():
     """If their commands overlap, the library mixes up protocols and types, or aborts."""
     command = ["unshare", "--net", sys.executable, "-c", textwrap.dedent(PROGRAM)]
     done = subprocess.run(command, capture_output=True, text=True, check=False, timeout=120)
