@@ -137,7 +137,7 @@ class Edge:
         (chosen,) = self._rng.choices(reached, [found.server.weight for found in reached])
         if "MUTE=1" in chosen.config.env:
             with proxy.count_request(answer.backend, chosen.server, 504, visitor):
-                return await asyncio.sleep(TIMEOUT_SECONDS_DEFAULT)
+                return await self._wait_for_close(host, chosen)
         status = 500 if is_bad else self.respond(chosen.config)
         with proxy.count_request(answer.backend, chosen.server, status, visitor):
             await asyncio.sleep(seconds)
@@ -145,3 +145,13 @@ class Edge:
             proxy.ended.is_set() or chosen.config.id in chosen.host.machine.runtime.running()
         )
         return None if is_answered else chosen
+
+    async def _wait_for_close(self, source, chosen):
+        """Wait for the proxy's timeout, or until it learns that the container has exited."""
+        for _ in range(int(TIMEOUT_SECONDS_DEFAULT)):
+            await asyncio.sleep(1)
+            has_exited = chosen.config.id not in chosen.host.machine.runtime.running()
+            if has_exited and self._cluster.loop.network.is_open(
+                source.address, chosen.host.address
+            ):
+                return
