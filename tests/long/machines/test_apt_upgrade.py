@@ -64,7 +64,11 @@ def start_service(lab):
 
 @pytest.mark.parametrize("release", list_release_parameters(WITH_SYSTEM_PYTHON))
 def test_a_service_answers_throughout_the_upgrade(keyring, release, suite, tmp_path):
-    """Its only task is on the worker. Afterwards the system's Python is not needed."""
+    """Its only task is on the worker. Afterwards the system's Python is not needed.
+
+    From an older release, the steps are those of "Skip a release" in the upgrade guide.
+    """
+    skips_a_release = release != LAST_RELEASE
     released = build_release(release, suite, tmp_path / "release")
     with whole_lab("old", tmp_path, "--managers", 1, "--workers", 1, suite=suite) as lab:
         for host in ("m1", "w1"):
@@ -78,7 +82,13 @@ def test_a_service_answers_throughout_the_upgrade(keyring, release, suite, tmp_p
         tasks = start_service(lab)
         for host in ("m1", "w1"):
             assert lab.on(host, COMMIT).startswith(release[:7])
+            if skips_a_release:
+                lab.on(host, "systemctl stop swarmd.socket swarmd")
+        for host in ("m1", "w1"):
             lab.on(host, f"{APT} update; {APT} upgrade --with-new-pkgs")
+        for host in ("m1", "w1"):
+            if skips_a_release:
+                lab.on(host, "systemctl start swarmd.socket swarmd")
             lab.on(host, f"{APT} autopurge -o APT::AutoRemove::SuggestsImportant=false")
             lab.on(host, "test ! -e /usr/bin/python3")
             assert not lab.on(host, COMMIT).startswith(release[:7])
@@ -89,7 +99,7 @@ def test_a_service_answers_throughout_the_upgrade(keyring, release, suite, tmp_p
             journal = lab.on(host, "journalctl -u swarmd")
             assert "Traceback" not in journal
             assert "No module named" not in journal
-            assert "restart_not_announced" not in journal
+            assert skips_a_release or "restart_not_announced" not in journal
         assert lab.on("m1", "touch /root/done; sort -u /root/answers") == PAGE
         assert lab.on("m1", TASKS) == tasks
         assert lab.on("m1", "swarm exec web wget -qO- http://web/") == PAGE
